@@ -20,6 +20,8 @@ data:
     for _, c in ipairs(obj.status and obj.status.conditions or {}) do
       if c.type == counts then
         health.message = c.message
+        -- Without this, Argo CD ignores the result for an object that is being deleted.
+        health.deletionMessage = counts == "Removal" and c.message or nil
         if c.reason == "NotApproved" or c.reason == "Rejected" then
           health.status = "Suspended"
         elseif c.status == "True" then

@@ -68,9 +68,10 @@ spec:
                 description: >-
                   The guarded paths that this patch may change, such as `cluster.network.cni`. A
                   guarded path that is not listed is accepted only on machines that already have
-                  the value. The names `mtu`, `clusterDNS`, `firewall.etcd`, `firewall.trustd` and
-                  `firewall.kubelet` each skip one network check on the machines that this patch
-                  targets.
+                  the value. The names `mtu`, `clusterDNS`, `sharedIdentity`, `firewall.apiServer`,
+                  `firewall.apid`, `firewall.etcd`, `firewall.kubelet` and `firewall.trustd` each
+                  skip one network check on the machines that this patch targets. The path of a
+                  setting accepts its loss in a move to the other form.
                 items:
                   maxLength: 253
                   minLength: 1

@@ -156,6 +156,6 @@ fn without_empty(value: &Value) -> Value {
 }
 
 /// The items of a list, or none if `value` is not a list.
-fn items(value: &Value) -> &[Value] {
+pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }

@@ -9,6 +9,7 @@ mod etcd;
 mod forms;
 mod line;
 mod merge;
+mod moves;
 mod removal;
 mod round_trip;
 mod stranger;

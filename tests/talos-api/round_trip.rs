@@ -41,7 +41,7 @@ struct Machine {
     config: String,
 }
 
-async fn talos<T: DeserializeOwned>(command: &str, stacks: &[Value]) -> Vec<T> {
+pub async fn talos<T: DeserializeOwned>(command: &str, stacks: &[Value]) -> Vec<T> {
     let mut talos = program(&[command]).await;
     let talos = talos.env("GOGC", "800").stdin(Stdio::piped());
     let mut talos = talos.stdout(Stdio::piped()).spawn().unwrap();
@@ -80,6 +80,7 @@ fn import(machines: &[Machine]) -> Result<Manifests, String> {
         against: None,
         priority: -100,
         prefix: None,
+        taken: &[],
         partial: false,
         layout: ichor_import::Layout::Stream,
     };

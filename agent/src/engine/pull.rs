@@ -15,6 +15,24 @@ use crate::safeguards::mode::{self, Work};
 /// Talos deletes an unused image after about an hour.
 const KEPT_FOR: Duration = Duration::from_mins(20);
 
+/// The Image Factory sends nothing while it builds an installer for the first time, so pulls time out.
+const BUILD_TIME: Duration = Duration::from_mins(10);
+
+/// Whether the registry was slow or had an internal error, as opposed to refusing the pull.
+fn is_slow(error: &CallError) -> bool {
+    let signs = [
+        "timeout",
+        "deadline exceeded",
+        "EOF",
+        ": 500 ",
+        ": 502 ",
+        ": 503 ",
+        ": 504 ",
+    ];
+    let is_connected = |text: &str| !text.contains("dial tcp");
+    matches!(error, CallError::Refused { message, .. } if is_connected(message) && signs.iter().any(|sign| message.contains(sign)))
+}
+
 /// The last image's name with its digest, or the image that failed.
 type Pulled = Result<String, (String, CallError)>;
 
@@ -32,6 +50,8 @@ pub struct Pull {
     task: Option<AbortOnDropHandle<Option<Pulled>>>,
     /// When the last attempt ended, and its result.
     last: Option<(Duration, Pulled)>,
+    /// When the first attempt began.
+    started: Option<Duration>,
 }
 
 impl Pull {
@@ -85,6 +105,7 @@ impl Pull {
                 }
                 Pulled::Ok(resolved)
             };
+            self.started.get_or_insert(ctx.clock.now());
             let observed = until_observed(ctx.clone(), namespace.to_owned(), cluster.clone());
             self.task = Some(AbortOnDropHandle::new(tokio::spawn(async move {
                 let _admitted = admitted;
@@ -113,6 +134,14 @@ impl Pull {
         }
         match &self.last {
             _ if self.resolved(ctx).is_some() => Ok(()),
+            Some((at, Err((_, error))))
+                if is_slow(error)
+                    && self
+                        .started
+                        .is_some_and(|first| at.saturating_sub(first) < BUILD_TIME) =>
+            {
+                Err(NotPulled::Pulling)
+            }
             Some((_, Err((image, error)))) => Err(NotPulled::Failed(image.clone(), error.clone())),
             _ => Err(NotPulled::Pulling),
         }

@@ -162,6 +162,7 @@ pub(super) async fn add(
         manages_kubernetes,
         talos_version: version,
         peer_configurations: &peer_configurations,
+        others: &peers,
         ..ichor_machine_config::Context::new(&own, &blank)
     };
     let mut plan = merge_all(&context, &[], &values, &text)?;

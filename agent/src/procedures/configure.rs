@@ -26,7 +26,7 @@ pub use self::contract::Order;
 use self::execute::{Configure, keeps_lock};
 pub use self::record::{is_in_progress, is_resumed, is_trial_resumed, lacks};
 pub use self::repair::Lender;
-pub use self::report::{held_reason, refusal, report, reverted, titles};
+pub use self::report::{awaiting_boot, held_reason, refusal, report, reverted, titles};
 pub use self::state::State;
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;

@@ -60,7 +60,9 @@ pub(crate) fn before_reboot(
     machines: &[TalosMachine],
     boot: Option<&str>,
 ) -> Staging {
-    let is_staged = |m: &TalosMachine| on_record(m).iter().any(|own| own.boot_id.is_some());
+    let is_staged = |m: &TalosMachine| {
+        m.awaiting_boot().is_some() || on_record(m).iter().any(|own| own.boot_id.is_some())
+    };
     match await_staging(ctx, timer, subject, machines, boot) {
         Some(message) => Staging::Awaited(message),
         None if applies_configuration(subject.operation)
@@ -106,7 +108,8 @@ fn await_staging(
     let in_flight =
         super::progress::names(operation.entries(), |m| m.phase == OperationPhase::Running);
     // A machine that restarted for another cause may have applied its staged changes already.
-    let mut staged_in = on_record(machine).iter().flat_map(|own| &own.boot_id);
+    let staged_in = on_record(machine).iter().flat_map(|own| &own.boot_id);
+    let mut staged_in = staged_in.chain(machine.awaiting_boot().map(|applied| &applied.boot_id));
     let has_booted = boot.is_some_and(|boot| staged_in.any(|staged_in| staged_in != boot));
     let mut pending = if has_booted && applies_configuration(operation) {
         let message = "checking the configuration that the machine has booted with";
@@ -316,7 +319,9 @@ pub async fn reboot_pending(
     };
     // Without a canary ahead of it, a machine would reboot again and again without the change.
     waiting.retain(|m| {
+        let may_reboot = cluster.rollout().allow_downtime || !boot::is_sole_control_plane(m, &all);
         is_staged(m)
+            || (m.awaiting_boot().is_some() && may_reboot)
             || ((roles.contains(&m.spec.role) || may_go_down(m))
                 && reported_reason(m) == Some(Reason::RebootPending))
     });

@@ -50,7 +50,15 @@ async fn responses(ctx: &Context, machine: &TalosMachine) -> Option<Vec<(String,
     let is_on_trial = on_record(machine)
         .iter()
         .any(|entry| entry.state == EntryState::Tried);
-    if due.is_empty() || is_on_trial || machine.intent().is_some() || !machine.is(READY) {
+    // The pulls that a reboot expects must come after the boot.
+    let boot = machine.installer_facts().map(|facts| &facts.boot_id);
+    let is_going_down = boot.is_some() && boot == machine.recovery()?.boot_id.as_ref();
+    if due.is_empty()
+        || is_going_down
+        || is_on_trial
+        || machine.intent().is_some()
+        || !machine.is(READY)
+    {
         return None;
     }
     let (namespace, name) = (machine.namespace()?, &machine.spec.cluster_ref.name);

@@ -80,7 +80,7 @@ pub struct TalosConfigPatchSpec {
     /// Takes ownership of values that a machine already has. Editing such a value replaces it, and dropping it from the patch removes it. Deleting or retargeting the patch leaves adopted values in place.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopt: bool,
-    /// The guarded paths that this patch may change, such as `cluster.network.cni`. A guarded path that is not listed is accepted only on machines that already have the value. The names `mtu`, `clusterDNS`, `firewall.etcd`, `firewall.trustd` and `firewall.kubelet` each skip one network check on the machines that this patch targets.
+    /// The guarded paths that this patch may change, such as `cluster.network.cni`. A guarded path that is not listed is accepted only on machines that already have the value. The names `mtu`, `clusterDNS`, `sharedIdentity`, `firewall.apiServer`, `firewall.apid`, `firewall.etcd`, `firewall.kubelet` and `firewall.trustd` each skip one network check on the machines that this patch targets. The path of a setting accepts its loss in a move to the other form.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 253)))]
     pub allow: Vec<String>,

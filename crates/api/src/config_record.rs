@@ -53,6 +53,16 @@ pub enum HeldReason {
     Unknown,
 }
 
+/// Changes that Talos has applied, and that containerd reads only when it starts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AwaitingBoot {
+    /// The boot in which the changes were applied.
+    #[serde(rename = "bootID")]
+    pub boot_id: String,
+    /// The names of the changed entries.
+    pub entries: Vec<String>,
+}
+
 /// An adopted value that stays on the machine although its patch no longer manages it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LeftBehind {

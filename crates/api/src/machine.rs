@@ -522,6 +522,9 @@ pub struct TalosMachineStatus {
     /// Boot-time changes that are not staged on this machine yet. They are staged once another machine of the same role has booted healthy with them, or as part of a reboot.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending_boot_changes: Vec<BootChange>,
+    /// Applied changes, such as a trusted certificate, that reach the image pulls of pods only after a reboot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub awaiting_boot: Option<Box<crate::config_record::AwaitingBoot>>,
     /// Configuration changes that are not applied to this machine, each with its reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held_changes: Vec<crate::config_record::HeldChange>,
@@ -847,7 +850,14 @@ impl TalosMachine {
             EntryState::Sending | EntryState::TakenBack => entry.boot_id.is_some(),
             _ => false,
         };
-        entries.any(is_staged) || !self.pending_boot_changes().is_empty()
+        entries.any(is_staged)
+            || !self.pending_boot_changes().is_empty()
+            || self.awaiting_boot().is_some()
+    }
+
+    /// The applied changes that are complete only after the next boot.
+    pub fn awaiting_boot(&self) -> Option<&crate::config_record::AwaitingBoot> {
+        self.status.as_ref()?.awaiting_boot.as_deref()
     }
 
     /// The boot-time changes that are not staged yet.

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use ichor_api::MachineRole;
+use ichor_machine_config::network::identity::{Identity, in_text};
 use ichor_machine_config::patch_text::{PatchError, limits};
 use ichor_machine_config::{Sensitivity, yaml};
 
@@ -11,7 +12,7 @@ use crate::placeholders::{self, Unreplaced};
 use crate::problem::Problem;
 use crate::project::{Content, Project, Scope};
 use crate::tree::{Node, Tree as _};
-use crate::{Error, Options, Stdin, identity, omni, rendered, talhelper, topf, verify};
+use crate::{Error, Options, Stdin, identity, naming, omni, rendered, talhelper, topf, verify};
 
 fn in_file(path: &Path) -> impl Fn(Problem) -> Error {
     move |problem| Error::Input {
@@ -36,16 +37,35 @@ pub fn read(
     for path in options.env_files {
         load_variables(project, path)?;
     }
-    let result = options
-        .files
-        .iter()
-        .try_for_each(|path| read_file(project, path, options, stdin));
+    let result = options.files.iter().try_for_each(|file| {
+        let (path, machine) = split_machine(file);
+        let machines = machine
+            .as_ref()
+            .map_or(options.machines, std::slice::from_ref);
+        read_file(
+            project,
+            path,
+            &Options {
+                machines,
+                ..*options
+            },
+            stdin,
+        )
+    });
     // A missing variable is the likely cause of any other error.
     let unresolved = &project.variables.unresolved;
     if unresolved.is_empty() {
         return result;
     }
     Err(Error::Unresolved(unresolved.iter().cloned().collect()))
+}
+
+/// Splits an argument of the form `FILE=MACHINE`, unless a file has that whole name.
+pub fn split_machine(argument: &Path) -> (&Path, Option<String>) {
+    match argument.to_str().and_then(|text| text.rsplit_once('=')) {
+        Some((file, machine)) if !argument.exists() => (Path::new(file), Some(machine.to_owned())),
+        _ => (argument, None),
+    }
 }
 
 fn load_variables(project: &mut Project<'_>, path: &Path) -> Result<(), Error> {
@@ -91,8 +111,7 @@ fn read_file(
             documents,
             was_encrypted: text.ciphertext.is_some(),
         };
-        add_plain(project, path, content, options);
-        return Ok(());
+        return add_plain(project, path, content, options).map_err(in_file(path));
     }
     if project.cluster.is_some() || (documents.len() > 1 && !omni::is_template(&first)) {
         return Err(in_file(path)(Problem::Expected(
@@ -128,12 +147,33 @@ fn read_file(
 }
 
 /// Adds a patch for `talosctl`, which substitutes nothing.
-fn add_plain(project: &mut Project<'_>, path: &Path, mut content: Content, options: &Options<'_>) {
+fn add_plain(
+    project: &mut Project<'_>,
+    path: &Path,
+    mut content: Content,
+    options: &Options<'_>,
+) -> Result<(), Problem> {
     if !options.env_files.is_empty() {
         for document in &mut content.documents {
             project.variables.substitute(document);
         }
     }
+    let text: Vec<_> = content.documents.iter().map(yaml::render).collect();
+    let text = text.join("---\n");
+    if let Some(identity) = in_text(&text)
+        .first()
+        .filter(|_| options.machines.len() != 1)
+    {
+        let is_address = matches!(identity, Identity::Address(_));
+        return Err(Problem::Shared(if is_address {
+            "a static address"
+        } else {
+            "a host name"
+        }));
+    }
+    project
+        .digests
+        .insert(path.display().to_string(), naming::digest(path, &text));
     project.hosts.extend(options.machines.iter().cloned());
     let scope = match options.role.or_else(|| identity::role(&content.documents)) {
         // Every setting applies to control planes, so none is dropped if the role is unknown.
@@ -145,4 +185,5 @@ fn add_plain(project: &mut Project<'_>, path: &Path, mut content: Content, optio
         None => Scope::All,
     };
     project.add(&files::stem(path), path.display(), scope, Ok(content));
+    Ok(())
 }

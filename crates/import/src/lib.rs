@@ -37,6 +37,7 @@ use ichor_api::MachineRole;
 use serde_json::Value;
 
 pub use crate::audit::{BaseAudit, CleanBase, UnnamedDisk, clean_base};
+pub use crate::input::split_machine;
 pub use crate::inventory::{Gap, Inventory, Machine};
 use crate::manifests::Imported;
 pub use crate::objects::{InvalidObject, decode, decode_patch, unknown_fields};
@@ -65,7 +66,8 @@ pub enum Layout {
 /// What to import.
 #[derive(Clone, Copy, Debug)]
 pub struct Options<'a> {
-    /// The input files, in the order in which they apply. `-` is standard input.
+    /// The input files, in the order in which they apply. `-` is standard input, and `FILE=MACHINE`
+    /// is a plain patch for one TalosMachine.
     pub files: &'a [PathBuf],
     /// Complete machine configurations, to import instead of files: a directory, a file or `-`.
     pub rendered: Option<&'a Path>,
@@ -89,6 +91,8 @@ pub struct Options<'a> {
     pub priority: i32,
     /// The start of every object's name.
     pub prefix: Option<&'a str>,
+    /// The names that earlier imports have used.
+    pub taken: &'a [String],
     /// Whether to accept a result that omits settings.
     pub partial: bool,
     /// The form of the result.
@@ -187,12 +191,12 @@ pub fn convert<'a>(
         }
         machines.insert(host.clone(), machine.clone());
     }
-    machines.extend(
-        options
-            .machines
-            .iter()
-            .map(|name| (name.clone(), name.clone())),
-    );
+    let named = options
+        .files
+        .iter()
+        .filter_map(|file| input::split_machine(file).1);
+    let named = named.chain(options.machines.iter().cloned());
+    machines.extend(named.map(|name| (name.clone(), name)));
     let inventory = (options.layout == Layout::Directory)
         .then(|| inventory::collect(&mut project, &machines, options.rename));
     let mut names = BTreeSet::new();
@@ -200,7 +204,7 @@ pub fn convert<'a>(
     if let Some(second) = placed.find(|machine| !names.insert(&machine.name)) {
         return Err(Error::SameName(second.name.clone()));
     }
-    let mut patches = manifests::build(&mut project, &machines, &options);
+    let patches = manifests::build(&mut project, &machines, &options);
     let presumed: Vec<_> = project.variables.presumed_secret.iter().cloned().collect();
     if let Some(first) = presumed.first() {
         project.warnings.insert(format!(
@@ -219,11 +223,6 @@ pub fn convert<'a>(
     }
     if inventory.is_some() {
         project.unmanaged.remove(manifests::KUBERNETES_IMAGES);
-    }
-    if let Some(prefix) = options.prefix {
-        for patch in &mut patches {
-            patch.name = format!("{prefix}-{}", patch.name);
-        }
     }
     Ok(Conversion {
         options,

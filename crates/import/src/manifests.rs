@@ -108,7 +108,14 @@ pub fn build(
                     .map(|other| other.priority + 1)
                     .max()
                     .unwrap_or(options.priority);
-                let name = name(&source, &suffix, is_secret, &all);
+                // Applying printed patches replaces those of earlier imports that have the same names.
+                let is_exposed = options.layout == Layout::Stream && options.prefix.is_none();
+                let digest = project.digests.get(&source.origin).filter(|_| is_exposed);
+                let prefix = options.prefix.map(|prefix| format!("{prefix}-"));
+                let taken = all.iter().map(|other| &other.name).chain(options.taken);
+                let base = prefix.unwrap_or_default() + &name(&source, &suffix, is_secret);
+                let base = digest.map_or(base.clone(), |digest| format!("{base}-{digest}"));
+                let name = unique(&base, &taken.collect());
                 all.push(Imported {
                     name,
                     origin: source.origin.clone(),
@@ -279,7 +286,7 @@ fn split(
     parts
 }
 
-fn name(source: &Source, suffix: &str, is_secret: bool, earlier: &[Imported]) -> String {
+fn name(source: &Source, suffix: &str, is_secret: bool) -> String {
     let mut base = slug(&source.name);
     if base.is_empty() {
         base = describe(&source.content.documents);
@@ -290,8 +297,12 @@ fn name(source: &Source, suffix: &str, is_secret: bool, earlier: &[Imported]) ->
     if is_secret {
         base.push_str("-secret");
     }
-    let (mut name, mut number) = (base.clone(), 1);
-    while earlier.iter().any(|other| other.name == name) {
+    base
+}
+
+fn unique(base: &str, taken: &BTreeSet<&String>) -> String {
+    let (mut name, mut number) = (base.to_owned(), 1);
+    while taken.contains(&name) {
         number += 1;
         name = format!("{base}-{number}");
     }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use sha2::{Digest as _, Sha256};
+
 use crate::project::{Project, Scope};
 use crate::tree::{Node, Tree as _, identity};
 
@@ -19,6 +21,22 @@ pub fn slug(text: &str) -> String {
         .split(|c: char| !c.is_ascii_alphanumeric())
         .filter(|word| !word.is_empty());
     words.collect::<Vec<_>>().join("-").to_ascii_lowercase()
+}
+
+/// Tells the patches of the file at `path` from those of another file with its name. The result is the
+/// same in every clone of a repository. For standard input, the result depends on its `text`.
+pub fn digest(path: &Path, text: &str) -> String {
+    let identity = path.canonicalize().map_or(text.to_owned(), |whole| {
+        let root = whole
+            .ancestors()
+            .find(|folder| folder.join(".git").exists());
+        let relative = root.and_then(|root| whole.strip_prefix(root).ok());
+        relative
+            .unwrap_or(&whole)
+            .to_string_lossy()
+            .replace('\\', "/")
+    });
+    format!("{:.6x}", Sha256::digest(identity))
 }
 
 /// The name of the TalosCluster for a Talos cluster name.

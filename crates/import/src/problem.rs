@@ -58,6 +58,8 @@ pub enum Problem {
         "this release of Ichor does not know {0} or one of its fields, so only the base can keep it, but the machines of this role do not all have the same value. Remove the setting from a copy of the input, import the copy, and add the setting to the base of each machine (MACHINE.yaml)"
     )]
     UnknownSetting(String),
+    #[error("the file sets {0}, which several machines would get. Name its machine: FILE=MACHINE")]
+    Shared(&'static str),
     #[error("unknown field")]
     UnknownField,
     #[error("{0}. Rewrite the operation as a strategic merge patch")]

@@ -116,6 +116,8 @@ pub struct Project<'a> {
     pub main: Option<PathBuf>,
     /// The names of the files of `--rendered` that do not name their node.
     pub file_hosts: BTreeSet<String>,
+    /// By the path of each plain patch file, a text that tells it from other files with its name.
+    pub digests: BTreeMap<String, String>,
     /// What could not be imported, with the reason. This makes the import partial.
     pub omitted: BTreeSet<String>,
     /// Whether a firewall rule may be among the omissions.
@@ -141,6 +143,7 @@ impl<'a> Project<'a> {
             listed: Listed::default(),
             main: None,
             file_hosts: BTreeSet::new(),
+            digests: BTreeMap::new(),
             omitted: BTreeSet::new(),
             may_lack_rules: false,
             unmanaged: BTreeMap::new(),

@@ -91,8 +91,11 @@ pub(crate) fn problem(entry: &Entry, value: &Value) -> Option<String> {
                 .iter()
                 .find_map(|value| etcd_arguments::refusal(key, value.as_str()?));
         }
-        map if map.ends_with("certSANs") && !value.as_array()?.iter().all(is_host) => {
-            "items must be IP addresses or host names"
+        map if map.ends_with("certSANs") => {
+            let number = value.as_array()?.iter().position(|item| !is_host(item))? + 1;
+            return Some(format!(
+                "items must be IP addresses or host names, unlike item {number}"
+            ));
         }
         _ => match takes(entry)? {
             Takes::Switch if !value.is_boolean() => "must be true or false",

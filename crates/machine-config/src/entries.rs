@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::decode::{Decoder, Document, Mode};
 use crate::entry::{Entry, is_within, moved_into};
-use crate::forms::Form;
+use crate::forms::{self, Component, Form};
 use crate::merge::{deletion, is_deletion, without_deletions};
 use crate::network::{Check, mtu};
 use crate::patch_text::limits::{ENTRIES, Limit, RENDERED};
@@ -212,7 +212,9 @@ impl Entries {
                     .collect();
                 let guards = risk::guarded_paths().filter(|guard| {
                     named.iter().any(|(path, deletes)| {
-                        is_within(path, guard) || (*deletes && is_within(guard, path))
+                        // Talos generates none of the guarded values of a component.
+                        let erases = *deletes && Component::of(entry).is_none();
+                        is_within(path, guard) || (erases && is_within(guard, path))
                     })
                 });
                 let guards = guards.map(str::to_owned).collect();
@@ -320,6 +322,9 @@ pub fn admit(spec: &TalosConfigPatchSpec, manages_kubernetes: bool) -> Result<()
     {
         let mut hint = schema::suggest(name, names());
         if hint.is_empty() {
+            if forms::is_setting(name) {
+                continue;
+            }
             hint = format!(", or one of {}", Check::ALL.map(Check::name).join(", "));
         }
         let problem = format!("not a guarded path{hint}");

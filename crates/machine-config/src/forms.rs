@@ -1,6 +1,8 @@
 //! The two forms of a setting: a v1alpha1 field, and the document that replaces it.
 
 mod components;
+mod moves;
+mod settings;
 pub(crate) mod table;
 
 use std::fmt;
@@ -10,6 +12,8 @@ use serde_json::{Value, json};
 
 pub use self::components::Component;
 pub(crate) use self::components::{Form, Placed, carry_images, order_deletions};
+pub use self::moves::{Loss, predicted_loss};
+pub(crate) use self::moves::{is_setting, loss};
 use crate::compare::is_zero;
 use crate::config::{self, Config};
 use crate::entry::{Entry, is_within};

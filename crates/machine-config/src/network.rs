@@ -2,6 +2,7 @@
 
 pub mod cluster_dns;
 pub mod firewall;
+pub mod identity;
 pub mod mtu;
 pub mod registries;
 
@@ -26,6 +27,12 @@ pub enum Check {
     Trustd,
     /// The firewall lets the API servers reach the kubelet.
     Kubelet,
+    /// The firewall of a control plane lets every machine reach the API server.
+    ApiServer,
+    /// The firewall lets the control planes forward requests to the Talos API.
+    Apid,
+    /// No static address or host name is on several machines.
+    SharedIdentity,
     /// The link with the machine's address gets no jumbo frames.
     Mtu,
     /// A new cluster DNS address responds.
@@ -35,10 +42,13 @@ pub enum Check {
 }
 
 impl Check {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Etcd,
         Self::Trustd,
         Self::Kubelet,
+        Self::ApiServer,
+        Self::Apid,
+        Self::SharedIdentity,
         Self::Mtu,
         Self::ClusterDns,
         Self::KubeletMounts,
@@ -50,6 +60,9 @@ impl Check {
             Self::Etcd => "firewall.etcd",
             Self::Trustd => "firewall.trustd",
             Self::Kubelet => "firewall.kubelet",
+            Self::ApiServer => "firewall.apiServer",
+            Self::Apid => "firewall.apid",
+            Self::SharedIdentity => "sharedIdentity",
             Self::Mtu => "mtu",
             Self::ClusterDns => "clusterDNS",
             Self::KubeletMounts => "machine.kubelet.extraMounts",
@@ -120,10 +133,10 @@ impl Surroundings {
     }
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-fn texts(list: &Value) -> impl Iterator<Item = &str> {
+pub(crate) fn texts(list: &Value) -> impl Iterator<Item = &str> {
     items(list).filter_map(Value::as_str)
 }

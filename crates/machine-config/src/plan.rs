@@ -5,6 +5,7 @@ mod data;
 mod files;
 mod holds;
 mod left_behind;
+mod moves;
 mod network;
 mod node;
 mod order;
@@ -56,6 +57,8 @@ pub struct Context<'a> {
     /// The configurations of the machines that a joining machine [inherits](crate::inherit) values
     /// from. They supply the long strings, which records hold only as hashes.
     pub peer_configurations: &'a [String],
+    /// The machines whose addresses and host names this machine must not get.
+    pub others: &'a [&'a TalosMachine],
     /// Without these facts, as in a join, no firewall or MTU change is held.
     pub surroundings: Option<&'a Surroundings>,
     /// Without these facts, as in a join, no change of a volume is held.
@@ -73,6 +76,7 @@ impl<'a> Context<'a> {
             seal: None,
             manages_kubernetes: false,
             peer_configurations: &[],
+            others: &[],
             surroundings: None,
             data: None,
         }
@@ -130,6 +134,8 @@ pub struct Plan {
     pub node: NodeChanges,
     /// The services that the changes may close to other machines.
     pub closures: Vec<Closure>,
+    /// The titles of the changes in `text` that Talos applies at once, and pods use only after a boot.
+    pub awaiting_boot: Vec<String>,
 }
 
 impl fmt::Debug for Plan {
@@ -156,6 +162,7 @@ impl Plan {
             left_behind: crate::remembered(context.machine).to_vec(),
             node: NodeChanges::default(),
             closures: Vec::new(),
+            awaiting_boot: Vec::new(),
         }
     }
 
@@ -252,6 +259,8 @@ pub fn plan(
                 if effect == Effect::Tried {
                     new.state = EntryState::Tried;
                 }
+                plan.awaiting_boot
+                    .extend(step.awaits_boot.then(|| entry.title()));
                 changes.push((entry.clone(), value));
             }
             // A postponed change is not recorded as sent. The exceptions are boot-time changes,
@@ -425,12 +434,18 @@ fn decide<'e>(
         (steps, held)
     };
     let (steps, mut held) = run(wanted);
-    let of_groups = [network::holds, data::holds].map(|holds| holds(store.context, config, &steps));
+    let checks = [network::holds, data::holds, network::identity_holds];
+    let mut of_groups = Vec::from(checks.map(|holds| holds(store.context, config, &steps)));
+    // A joining machine gets only the moves that its peers run with.
+    of_groups.extend(boot.map(|_| moves::holds(store.context, config, &steps)));
     let risk_data: Vec<_> = of_groups[1].iter().map(|(entry, _)| *entry).collect();
     let unbootable = data::unbootable(store.context, config, &steps);
     for (entry, why) in of_groups.iter().flatten().chain(&unbootable) {
+        let is_new = held
+            .iter()
+            .all(|change| (&change.map, &change.key) != (&entry.map, &entry.key));
         let old = recorded.get(*entry).copied();
-        held.push(held_change(entry, old, wanted.get(*entry), why));
+        held.extend(is_new.then(|| held_change(entry, old, wanted.get(*entry), why)));
     }
     if held.is_empty() {
         return (steps, held);
@@ -441,7 +456,10 @@ fn decide<'e>(
         let cause = held.iter().find(|change| {
             component.is_some() && Component::of(&Entry::new(&change.map, &change.key)) == component
         });
-        if let Some(cause) = cause.filter(|_| step.change.is_some()) {
+        let is_held = held
+            .iter()
+            .any(|change| Entry::new(&change.map, &change.key) == **entry);
+        if let Some(cause) = cause.filter(|_| step.change.is_some() && !is_held) {
             let why = Held::SameMove(crate::title(&cause.map, &cause.key), cause.reason);
             let old = recorded.get(*entry).copied();
             held.push(held_change(entry, old, wanted.get(*entry), &why));

@@ -63,6 +63,8 @@ pub struct Risk {
     pub class: Class,
     /// Whether the change restarts a service or static pod.
     pub restarts: bool,
+    /// Whether pods get the change only after the next boot, although Talos applies it at once.
+    pub awaits_boot: bool,
     /// What applying the change does not do, as a clause for a status message. May be empty.
     pub note: &'static str,
 }
@@ -127,6 +129,8 @@ pub(crate) fn of_paths(paths: &[String], talos_version: Option<&str>) -> Risk {
     let each = paths.iter().map(|path| {
         if is_before_1_14(talos_version) && covers(table::REBOOT_BEFORE_1_14, path) {
             table::AT_BOOT
+        } else if is_before_1_14(talos_version) && covers(table::CREDENTIALS, path) {
+            table::READ_AT_START
         } else {
             listed(path).unwrap_or(table::DEFAULT)
         }
@@ -198,7 +202,7 @@ pub(crate) fn untested(entry: &Entry, value: &Value) -> impl Iterator<Item = &'s
     let named = named_paths(entry.ty(), &entry.path(), value);
     let rows = table::UNTESTED.iter();
     let rows = rows.filter(move |(_, paths)| named.iter().any(|(path, _)| covers(paths, path)));
-    let sets_proxy = covers("machine.env EnvironmentConfig", &entry.map)
+    let sets_proxy = covers(table::ENVIRONMENT, &entry.map)
         && value.to_string().to_lowercase().contains("_proxy\":");
     rows.map(|(note, _)| *note)
         .chain(sets_proxy.then_some(table::PROXY))

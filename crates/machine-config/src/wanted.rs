@@ -6,12 +6,15 @@ use std::sync::Arc;
 use ichor_api::machine::{ConfigurationEntry, EntryState, MachineRole};
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_rules::unique::is_of_one_cluster;
+use serde_json::json;
 
+use crate::config::Config;
 use crate::forms::{Component, Form, Placed, order_deletions};
+use crate::merge::{self, Rules};
 use crate::patch_text::PatchError;
 use crate::record::codec::{self, Layer};
 use crate::record::{Record, owned_value, read_record};
-use crate::{Entries, Entry, boot, entries, is_of, is_sealed, on_record, shown, title};
+use crate::{Entries, Entry, Seal, boot, entries, is_of, is_sealed, on_record, shown, title};
 
 /// A patch and its parsed entries.
 #[derive(Debug)]
@@ -142,6 +145,36 @@ pub(crate) fn reaching<'p>(
         .collect();
     patches.sort_by_key(|said| (said.patch.spec.priority, said.name()));
     patches
+}
+
+/// `config` after Talos has merged the selected entries of `patches` into it, one after another.
+/// Values that cannot be decrypted are left out.
+pub(crate) fn patched<'p>(
+    mut config: Config,
+    patches: impl Iterator<Item = &'p ParsedPatch>,
+    machine: &TalosMachine,
+    seal: Option<&dyn Seal>,
+    select: fn(&str) -> bool,
+) -> Config {
+    let applies = |entry: &Entry| select(&entry.map) && entry.applies_to(machine.spec.role);
+    for entries in patches.flat_map(|parsed| &parsed.entries) {
+        for part in entries.parts.iter().filter(|part| applies(&part.entry)) {
+            let (entry, Ok(text)) = (&part.entry, codec::open(&part.value, seal)) else {
+                continue;
+            };
+            let patch = codec::decode(entry, &text);
+            let value = merge::apply(entry.ty(), config.get(entry), &patch, Rules::Talos);
+            let empty = (entry.is_document() && text != codec::ABSENT).then(|| json!({}));
+            config.set(entry, value.or(empty));
+        }
+        for document in entries.implied.iter().filter(|entry| applies(entry)) {
+            let section = Component::of(document).map(|found| found.entry(Form::Field));
+            if section.is_some_and(|section| entries.deletes(&section)) {
+                config.set(document, config.get(document).or(Some(json!({}))));
+            }
+        }
+    }
+    config
 }
 
 /// Computes [`wanted`] once for all machines that have the same role and patches.

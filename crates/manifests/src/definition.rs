@@ -264,6 +264,13 @@ fn apply_defaults(schema: &Value, value: &mut Value) {
                 }
             }
         }
+        // Kubernetes' clients send 3.0 as 3.
+        Value::Number(number) if schema["type"] == "integer" => {
+            let digits = number.to_string();
+            if let Some(Ok(whole)) = digits.strip_suffix(".0").map(str::parse::<i64>) {
+                *value = whole.into();
+            }
+        }
         _ => {}
     }
 }

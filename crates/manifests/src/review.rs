@@ -63,6 +63,8 @@ pub struct Change {
     pub old: Option<Value>,
     /// The later manifest. Absent if the object is deleted.
     pub new: Option<Value>,
+    /// Both manifests of an edited object, without their defaults.
+    pub written: Option<[Value; 2]>,
 }
 
 /// The result of [`review`].
@@ -116,6 +118,10 @@ pub fn review(before: &[&Value], after: &[&Value], now: Timestamp) -> Result<Rev
     let (mut stored, mut written) = (BTreeMap::new(), BTreeMap::new());
     for manifest in before {
         let mut object = reviewer.placed(manifest);
+        // Like the later revision, use the first of several definitions.
+        if stored.contains_key(&Key::of(&object)) {
+            continue;
+        }
         let problems = reviewer.validate(None, &mut object);
         let is_valid =
             !is_refused(&problems) && !is_encrypted(&object) && review.before.insert(&object);
@@ -151,6 +157,9 @@ pub fn review(before: &[&Value], after: &[&Value], now: Timestamp) -> Result<Rev
         if !is_refused(&problems) && !is_encrypted(&object) && review.after.insert(&object) {
             problems.extend(reviewer.denial(old, Some(&object)));
             accepted.insert(key.clone(), object);
+        } else if !is_refused(&problems) && !is_encrypted(&object) && !has_variables(&object, "") {
+            let message = "the agent could not decode the object. Check its numbers and times";
+            problems.push(Problem::new(Severity::Refused, "", message));
         } else if !is_refused(&problems) && written.get(&key) != Some(&manifest) {
             review.unreadable_changes.push(key.clone());
         }
@@ -194,13 +203,24 @@ pub fn review(before: &[&Value], after: &[&Value], now: Timestamp) -> Result<Rev
                 .denial(old.as_ref(), None)
                 .filter(|_| new.is_none() && key.kind != "TalosMachine");
             review.add(&key, None, denial);
-            review.changes.push(Change { key, old, new });
+            let later = review.positions.get(&key).map(|position| after[*position]);
+            let written = written
+                .get(&key)
+                .zip(later)
+                .map(|(old, new)| [(**old).clone(), new.clone()]);
+            review.changes.push(Change {
+                key,
+                old,
+                new,
+                written,
+            });
         }
     }
     let created = accepted.into_iter().map(|(key, new)| Change {
         key,
         old: None,
         new: Some(new),
+        written: None,
     });
     review.changes.extend(created);
     Ok(review)

@@ -22,7 +22,9 @@ pub(crate) fn all(
 ) -> BTreeMap<Key, Vec<Problem>> {
     let mut found = BTreeMap::new();
     for (key, new) in &after.clusters {
-        found.insert(key.clone(), of_cluster(before.clusters.get(key), new, now));
+        let mut problems = of_cluster(before.clusters.get(key), new, now);
+        problems.extend(unknown_installer_targets(key, new, after));
+        found.insert(key.clone(), problems);
     }
     for (key, new) in &after.patches {
         found.insert(
@@ -148,6 +150,23 @@ fn of_cluster(old: Option<&TalosCluster>, new: &TalosCluster, now: Timestamp) ->
             .map(|text| Problem::new(Warning, "/metadata/annotations", text)),
     );
     problems
+}
+
+/// A machine whose name is misspelled would be upgraded without its installer.
+fn unknown_installer_targets(key: &Key, cluster: &TalosCluster, all: &Objects) -> Vec<Problem> {
+    let entries = cluster.spec.upgrades.iter().flat_map(|u| &u.installers);
+    let names = entries.flat_map(|entry| entry.target.machines.iter().flatten());
+    let is_known = |name: &String| {
+        (all.machines.keys()).any(|m| m.namespace == key.namespace && m.name == *name)
+    };
+    let unknown = names.filter(|name| !all.machines.is_empty() && !is_known(name));
+    let warn = |name| {
+        let message = format!(
+            "spec.upgrades.installers names {name}, but the input has no such TalosMachine"
+        );
+        Problem::new(Warning, "/spec/upgrades/installers", message)
+    };
+    unknown.map(warn).collect()
 }
 
 fn of_patch(

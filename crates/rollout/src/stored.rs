@@ -172,7 +172,10 @@ pub fn restores_workloads_at_boot(machine: &TalosMachine) -> bool {
 fn boot_entries(machine: &TalosMachine) -> impl Iterator<Item = String> {
     let staged = staged(machine).map(|own| title(&own.map, &own.key));
     let pending = machine.pending_boot_changes().iter();
-    staged.chain(pending.map(|own| title(&own.map, &own.key)))
+    let applied = machine.awaiting_boot().into_iter();
+    let applied = applied.flat_map(|changes| changes.entries.iter().cloned());
+    let pending = pending.map(|own| title(&own.map, &own.key));
+    staged.chain(pending).chain(applied)
 }
 
 /// The entries that are staged for the machine's next boot.

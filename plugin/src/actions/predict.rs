@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use ichor_api::machine::EntryState;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::data;
-use ichor_machine_config::network::Check;
 use ichor_machine_config::network::firewall::{Closure, is_part as is_firewall, refusal};
+use ichor_machine_config::network::{Check, Host, identity};
 use ichor_machine_config::{
     Class, Context, Edit, Entry, ParsedPatch, Preview, Wanted, admit, defaults, expected_hold,
     forms, governing, is_of, is_only_image, left_behind, on_record, remembered, risk_of_replacing,
     wanted,
 };
+use ichor_rollout::stored::map_of;
 
 use crate::client::resources::name_of;
 use crate::plan::firewall;
@@ -119,10 +120,9 @@ pub(crate) fn add_changes(
             let mut change = target.change(proposed, &preview);
             if matches!(change.action, Action::Set | Action::Delete) {
                 new.push(preview.entry.clone());
-                if let Some(hold) = target.hold(proposed, old, &preview.entry) {
-                    change.action = Action::Held;
-                    change.notes.clear();
-                    patch.warn(hold);
+                if let Some(cause) = target.hold(proposed, old, &preview.entry) {
+                    hold(&mut change);
+                    patch.warn(cause);
                 }
             }
             if preview.edit != Edit::DeleteWithDocument {
@@ -133,6 +133,18 @@ pub(crate) fn add_changes(
             named.insert(preview.entry);
         }
         add_conflicts(patch, &prediction, &new, machine);
+        if !new.is_empty()
+            && let Some(loss) = forms::predicted_loss(proposed, all, machine)
+        {
+            changes
+                .iter_mut()
+                .filter(|c| c.action.is_sent())
+                .for_each(hold);
+            patch.warn(format!(
+                "{loss}. The agent also considers the values that no patch has set"
+            ));
+        }
+        add_shared(patch, &mut changes, (all, machine), machines);
         changes.extend(target.dropped(proposed, old, named));
         add_closures(patch, &mut changes, closures.as_deref());
         if proposed.reaches(machine) || !changes.is_empty() {
@@ -336,6 +348,43 @@ impl Target<'_> {
     }
 }
 
+fn hold(change: &mut Change) {
+    change.action = Action::Held;
+    change.notes.clear();
+}
+
+/// Reports an address or host name that the `changes` would give to several `machines`.
+fn add_shared(
+    patch: &mut Patch,
+    changes: &mut [Change],
+    subject @ (patches, machine): (&[ParsedPatch], &TalosMachine),
+    machines: &[TalosMachine],
+) {
+    const LIMITS: &str = "A machine that already has the value keeps it";
+    let is_set =
+        |change: &Change| change.action == Action::Set && identity::is_part(map_of(&change.path));
+    if !changes.iter().any(is_set) {
+        return;
+    }
+    let wanted = identity::wanted(patches, machine, None);
+    let Some(shared) = identity::shared(&wanted, subject, machines, None) else {
+        return;
+    };
+    if !shared.identity.is_of(&Host::of(machine)) {
+        let setting = changes.iter_mut().filter(|c| is_set(c));
+        setting
+            .filter(|c| shared.identity.is_set_by(map_of(&c.path)))
+            .for_each(hold);
+    }
+    // The message for each further machine would differ only in a name.
+    if !patch.warnings.iter().any(|known| known.ends_with(LIMITS)) {
+        patch.warn(format!(
+            "on {}: {shared}. {LIMITS}",
+            name_of(&machine.metadata)
+        ));
+    }
+}
+
 /// Reports the services that the firewall closes, if the patch has `changes` to it.
 fn add_closures(patch: &mut Patch, changes: &mut [Change], closures: Option<&[Closure]>) {
     for change in changes
@@ -350,8 +399,7 @@ fn add_closures(patch: &mut Patch, changes: &mut [Change], closures: Option<&[Cl
             continue;
         };
         if let Some(refusal) = refusal(closures) {
-            change.action = Action::Held;
-            change.notes.clear();
+            hold(change);
             // The message for each further machine would differ only in the names of its peers.
             if !patch
                 .warnings

@@ -2,6 +2,7 @@
 
 mod assumed;
 mod forecast;
+mod groups;
 mod lines;
 mod objects;
 mod patches;
@@ -17,6 +18,7 @@ use ichor_text::printable;
 use serde_json::Value;
 
 use self::forecast::Forecast;
+use self::groups::Group;
 use self::lines::Lines;
 use crate::args::examples;
 use crate::git::local::documents::unreadable;
@@ -71,7 +73,7 @@ pub async fn run(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Err
 async fn check(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<Report, Error> {
     let mut report = Report::default();
     let (before, after) = read(args, env, io, &mut report).await?;
-    let (mut old, new) = (of_ichor(&before), of_ichor(&after));
+    let (old, new) = (of_ichor(&before), of_ichor(&after));
     if old.is_empty() && new.is_empty() {
         let unread = after
             .gaps
@@ -83,16 +85,49 @@ async fn check(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<Report, E
         return Err(error.note(unread.unwrap_or_default()));
     }
     let has_new_gaps = after.gaps.iter().any(|gap| !before.gaps.contains(gap));
-    compare_files(&mut old, &new, has_new_gaps, &mut report);
+    for Group([mut old, new]) in groups::of([old, new]) {
+        compare_files(&mut old, &new, has_new_gaps, &mut report);
+        add_review(&mut report, [&old, &new], &after)?;
+    }
+    for file in after.left_out() {
+        report.findings.push(Finding {
+            severity: Severity::Warning,
+            object: "Kustomization".to_owned(),
+            file: Some(file.clone()),
+            line: None,
+            message: "the file is not in resources, so its objects are neither applied nor checked"
+                .to_owned(),
+            command: None,
+        });
+    }
+    for gap in after.gaps.iter().chain(&before.gaps) {
+        report.not_checked(None, &format!("The objects in {gap}"));
+    }
+    if args.from.is_none() {
+        report.not_checked(None, "Upgrades, restarts, reboots, deletions and immutable fields. To check these, add --from");
+    }
+    report.not_checked(
+        None,
+        "Secrets, the permissions of the GitOps account, and objects that are only in the cluster",
+    );
+    Ok(report)
+}
+
+/// Adds the findings and the steps for one group of manifests. `after` has their files.
+fn add_review(
+    report: &mut Report,
+    [old, new]: [&[&Manifest]; 2],
+    after: &Manifests,
+) -> Result<(), Error> {
     let [stored, wanted]: [Vec<&Value>; 2] =
-        [&old, &new].map(|all| all.iter().map(|own| &own.object).collect());
+        [old, new].map(|all| all.iter().map(|own| &own.object).collect());
     let review = ichor_manifests::review(&stored, &wanted, ichor_clock::now());
     let review = review.map_err(|error| Error::failed(error.to_string()))?;
-    report.objects = new.len();
+    report.objects += new.len();
     let forecast = Forecast::of(&review, report.from.is_some());
-    report.changes = forecast.steps;
+    report.changes.extend(forecast.steps);
     report.incomplete |= forecast.is_incomplete && report.from.is_some();
-    let mut lines = Lines::new(&after);
+    let mut lines = Lines::new(after);
     let reviewed = review.findings.iter().map(|own| (own.clone(), None));
     for (finding, command) in reviewed.chain(forecast.findings) {
         let object = finding.key.to_string();
@@ -111,17 +146,7 @@ async fn check(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<Report, E
             command: command.map(|command| command.to_string()),
         });
     }
-    for gap in after.gaps.iter().chain(&before.gaps) {
-        report.not_checked(None, &format!("The objects in {gap}"));
-    }
-    if args.from.is_none() {
-        report.not_checked(None, "Upgrades, restarts, reboots, deletions and immutable fields. To check these, add --from");
-    }
-    report.not_checked(
-        None,
-        "Secrets, the permissions of the GitOps account, and objects that are only in the cluster",
-    );
-    Ok(report)
+    Ok(())
 }
 
 /// Lists the objects that may have left the sync, and drops from `old` those that may only be unread.

@@ -28,6 +28,8 @@ pub struct Manifest {
     pub file: Option<String>,
     /// Whether a kustomization includes the object.
     pub is_built: bool,
+    /// That kustomization, or else the argument through which the object was found.
+    pub source: String,
     /// The files of that kustomization that define no object, and so may patch this one.
     pub patches: Arc<[String]>,
 }
@@ -38,6 +40,10 @@ pub struct Manifests {
     pub all: Vec<Manifest>,
     /// The parts that were not read or rendered, such as a remote base.
     pub gaps: Vec<String>,
+    /// The files with Ichor's objects that the kustomization of their directory leaves out.
+    unlisted: BTreeSet<String>,
+    /// The files that any kustomization uses.
+    listed: BTreeSet<String>,
     /// The text of each file, by the name in its manifests.
     pub texts: BTreeMap<String, String>,
     /// The files that were read directly, and the kustomizations that were built.
@@ -137,9 +143,15 @@ fn mentions_ichor(text: &str) -> bool {
 }
 
 impl Manifests {
+    /// The files with Ichor's objects that no kustomization and no argument names.
+    pub fn left_out(&self) -> impl Iterator<Item = &String> {
+        let unlisted = self.unlisted.difference(&self.listed);
+        unlisted.filter(|file| !self.texts.contains_key(*file))
+    }
+
     pub fn read_input(&mut self, io: &mut Io<'_>) -> Result<(), Error> {
         let documents = documents::read(Path::new("-"), io)?;
-        self.add(STDIN.to_owned(), documents);
+        self.add(STDIN, STDIN.to_owned(), documents);
         Ok(())
     }
 
@@ -173,19 +185,20 @@ impl Manifests {
         }
         let is_required = is_named || mentions_ichor(&text);
         match (is_named || is_relevant(&text)).then(|| Documents::parse(text)) {
-            Some(Ok(documents)) => self.add(shown, documents),
+            Some(Ok(documents)) => self.add(&place.shown(&place.relative), shown, documents),
             Some(Err(cause)) if is_required => return Err(place.unreadable(file, cause)),
             _ => {}
         }
         Ok(())
     }
 
-    fn add(&mut self, file: String, documents: Documents) {
+    fn add(&mut self, source: &str, file: String, documents: Documents) {
         let objects = documents.objects.into_iter();
         self.all.extend(objects.map(|object| Manifest {
             object,
             file: Some(file.clone()),
             is_built: false,
+            source: source.to_owned(),
             patches: Arc::default(),
         }));
         self.texts.insert(file, documents.text);

@@ -35,22 +35,36 @@ pub(super) struct Gap {
     pub part: String,
     /// Can contain local paths, so only the user sees it.
     pub cause: Option<String>,
+    /// Whether `part` is a file of the repository that is invalid or too large.
+    pub is_invalid: bool,
 }
 
 impl Gap {
     pub fn new(part: String) -> Self {
-        Self { part, cause: None }
+        Self {
+            part,
+            cause: None,
+            is_invalid: false,
+        }
     }
 
     pub fn because(part: &str, cause: impl std::fmt::Display) -> Self {
         Self {
             part: part.to_owned(),
             cause: Some(cause.to_string()),
+            is_invalid: false,
         }
     }
 
     fn unreadable(file: &str, cause: impl Into<Unreadable>) -> Self {
-        Self::because(file, format_args!("the file {}", cause.into()))
+        Self::invalid(file, format_args!("the file {}", cause.into()))
+    }
+
+    fn invalid(file: &str, cause: impl std::fmt::Display) -> Self {
+        Self {
+            is_invalid: true,
+            ..Self::because(file, cause)
+        }
     }
 }
 
@@ -176,7 +190,7 @@ impl<'w> Walk<'w> {
         let fields = serde_saphyr::from_str_with_options::<Value>(&self.read(file)?, options).ok();
         fields.filter(Value::is_object).ok_or_else(|| {
             let limits = format!("{YAML_VALUES} keys and values or {YAML_DEPTH} levels");
-            Gap::because(file, format!("the file is invalid, or exceeds {limits}"))
+            Gap::invalid(file, format!("the file is invalid, or exceeds {limits}"))
         })
     }
 
@@ -221,7 +235,7 @@ impl<'w> Walk<'w> {
 
     fn visit(&mut self, file: &str, depth: usize) -> Result<(), Gap> {
         if depth > DEPTH {
-            return Err(Gap::because(
+            return Err(Gap::invalid(
                 file,
                 format_args!("more than {DEPTH} kustomizations are nested"),
             ));

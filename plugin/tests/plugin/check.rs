@@ -1,5 +1,6 @@
 //! `check` runs without a server, a kubeconfig or a home directory.
 
+mod damage;
 mod input;
 mod merge;
 

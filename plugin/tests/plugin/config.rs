@@ -355,9 +355,18 @@ fn plan_refuses_both_forms_of_a_setting_and_warns_about_one() {
     let cluster = Cluster::start();
     let dns = "{apiVersion: v1alpha1, kind: KubeletConfig, clusterDNS: [10.96.0.10]}\n---\n";
     let mounts = format!("{dns}machine: {{kubelet: {{extraMounts: [{{source: /var/a}}]}}}}");
-    let moved = format!("{dns}machine: {{kubelet: {{$patch: delete}}}}");
+    let lossy = format!("{dns}machine: {{kubelet: {{$patch: delete}}}}");
+    let moved = lossy.replace(
+        "clusterDNS",
+        "defaultRuntimeSeccompProfileEnabled: true, clusterDNS",
+    );
     let alone = dns.trim_end_matches("---\n").to_owned();
-    for (patch, code, counts) in [(mounts, 3, [1, 0]), (alone, 0, [0, 1]), (moved, 0, [0, 0])] {
+    for (patch, code, counts) in [
+        (mounts, 3, [1, 0]),
+        (alone, 0, [0, 1]),
+        (lossy, 0, [0, 1]),
+        (moved, 0, [0, 0]),
+    ] {
         let input = manifest("p", json!({"target": {"role": "worker"}, "patch": patch}));
         let report: Value =
             serde_json::from_str(&plan(&cluster, code, input, "-o json").out).unwrap();

@@ -363,7 +363,8 @@ fn request_headers_appear_only_in_secrets() {
 fn a_second_import_can_avoid_the_names_of_the_first() {
     let files = Files::new(&[("p.yaml", "machine: {env: {TOKEN: a}}")]);
     let words = "DIR/p.yaml --of demo --role worker";
-    assert!(files.import(words).err.contains("add --prefix"));
+    let unprefixed = objects(&files.import(words))[1]["metadata"]["name"].to_string();
+    assert_ne!(unprefixed, r#""p-worker-secret""#);
     let ran = files.import(&format!("{words} --prefix gpu"));
     assert!(!ran.err.contains("--prefix"), "{ran:?}");
     let [secret, patch] = &objects(&ran)[..] else {
@@ -662,5 +663,67 @@ fn an_input_whose_settings_are_all_left_out_fails() {
     assert_fails(
         &files.import("DIR/p.yaml --of demo"),
         &["machine.kubelet.image", "no settings"],
+    );
+}
+
+fn link(address: &str) -> String {
+    format!(
+        "{{apiVersion: v1alpha1, kind: LinkConfig, name: eth0, addresses: [{{address: {address}/24}}]}}"
+    )
+}
+
+#[test]
+fn a_static_address_is_imported_only_for_one_machine() {
+    let files = Files::new(&[
+        ("a.yaml", &link("192.0.2.1")),
+        ("b.yaml", &link("192.0.2.2")),
+    ]);
+    for flags in ["", " --role worker", " --machine a --machine b"] {
+        let ran = files.import(&format!("DIR/a.yaml --of lab{flags}"));
+        assert!(ran.code == 1 && ran.err.contains("FILE=MACHINE"), "{ran:?}");
+    }
+    let all = objects(&files.import("DIR/a.yaml=cp-1 DIR/b.yaml=w-1 --of lab"));
+    let targets: Vec<_> = all
+        .iter()
+        .map(|patch| &patch["spec"]["target"]["machines"])
+        .collect();
+    assert_eq!(json!(targets), json!([["cp-1"], ["w-1"]]));
+}
+
+#[test]
+fn two_files_never_get_one_name_and_a_directory_gains_patches() {
+    let text = |key| format!("machine: {{sysctls: {{{key}: '1'}}}}");
+    let files = Files::new(&[
+        ("a/sysctls.yaml", &text("a")),
+        ("b/sysctls.yaml", &text("b")),
+    ]);
+    let name = |folder| {
+        let ran = files.import(&format!("DIR/{folder}/sysctls.yaml --of lab --role worker"));
+        objects(&ran)[0]["metadata"]["name"].clone()
+    };
+    assert!(name("a") == name("a") && name("a") != name("b"));
+
+    files.write("sysctls-worker.yaml", text("c"));
+    for (file, code) in [
+        ("a/sysctls", 0),
+        ("sysctls-worker", 0),
+        ("sysctls-worker", 1),
+    ] {
+        let ran = files.import(&format!(
+            "DIR/{file}.yaml --of lab --role worker --output-dir DIR/lab"
+        ));
+        assert_eq!(ran.code, code, "{ran:?}");
+    }
+    let lab = files.0.path().join("lab");
+    let ran = ichor_env(
+        &[("PATH", ichor_git_hosts::kubectl())],
+        &format!("check {} -o json", lab.display()),
+        None,
+    );
+    let report: Value = serde_json::from_str(&ran.out).unwrap();
+    assert_eq!(
+        (ran.code, &report["objects"], &report["findings"]),
+        (0, &json!(3), &json!([])),
+        "{ran:?}"
     );
 }

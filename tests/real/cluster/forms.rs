@@ -64,7 +64,7 @@ fn a_worker_gets_kubelet_mounts_a_role_label_and_a_taint() {
         let mount = json!({"destination": "/var/lib/storage", "type": "bind", "source": "/var/lib/storage", "options": ["bind", "rshared", "rw"]});
         let documents = [
             json!({"apiVersion": "v1alpha1", "kind": "KubeletConfig", "$patch": "delete"}),
-            json!({"machine": {"kubelet": {"extraMounts": [mount], "extraConfig": lab_settings()}}}),
+            json!({"machine": {"kubelet": {"extraMounts": [mount], "defaultRuntimeSeccompProfileEnabled": true, "disableManifestsDirectory": true, "extraConfig": lab_settings()}}}),
         ];
         applies(cluster, "mounts", "worker", &documents).await;
         let worker = address(FIRST_WORKER);
@@ -102,7 +102,7 @@ pub async fn moves_the_kubelet_to_its_document(cluster: &Cluster) {
     assert!(!has_document(cluster, 1).await);
     let documents = [
         json!({"machine": {"kubelet": {"$patch": "delete"}}}),
-        json!({"apiVersion": "v1alpha1", "kind": "KubeletConfig", "clusterDNS": ["10.96.0.10"], "config": lab_settings()}),
+        json!({"apiVersion": "v1alpha1", "kind": "KubeletConfig", "clusterDNS": ["10.96.0.10"], "defaultRuntimeSeccompProfileEnabled": true, "config": lab_settings()}),
     ];
     applies(cluster, "kubelet", "controlplane", &documents).await;
     assert!(has_document(cluster, 1).await);

@@ -292,8 +292,8 @@ fn one_node_reports_a_dead_mirror_and_marks_the_unchecked_settings() {
         prepare(cluster).await;
         let script = format!(
             "cat >jumbo.yaml <<<'{}'; talosctl -n {} patch machineconfig -p @jumbo.yaml
-            kubectl ichor config import jumbo.yaml --of main >imported.yaml; kubectl apply -f imported.yaml
-            kubectl wait tcp/jumbo-controlplane --for=condition=Ready --timeout=2m",
+            kubectl ichor config import jumbo.yaml --of main --prefix old >imported.yaml; kubectl apply -f imported.yaml
+            kubectl wait tcp/old-jumbo-controlplane --for=condition=Ready --timeout=2m",
             link(9000),
             address(1)
         );
@@ -318,9 +318,7 @@ fn one_node_reports_a_dead_mirror_and_marks_the_unchecked_settings() {
         let proxy = r#"machine: {env: {http_proxy: "http://10.77.0.1:3128"}}"#;
         run(
             cluster,
-            &format!(
-                "kubectl ichor config plan -f - <<<'{proxy}' | grep 'not checked: image pulls'"
-            ),
+            &format!("kubectl ichor config plan -f - <<<'{proxy}' | grep 'through the proxy'"),
         )
         .await;
         create_patch(cluster, "proxy", proxy).await;
@@ -330,7 +328,7 @@ fn one_node_reports_a_dead_mirror_and_marks_the_unchecked_settings() {
             "kubectl ichor reboot cp-1 --allow-downtime --queue",
         )
         .await;
-        until(cluster, "proxy", "Applied").await;
+        why_names(cluster, "since the change to machine.env").await;
         assert_eq!(
             judge::new_pods(cluster).await,
             [Damage::ImageIsNotPulled(1)]

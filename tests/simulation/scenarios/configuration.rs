@@ -2,6 +2,7 @@
 
 mod boot_time;
 mod dropping;
+mod effects;
 pub(super) mod fixture;
 mod forms;
 mod late_damage;

@@ -365,6 +365,8 @@ impl World {
         // A request justifies one reboot of its own, and a reboot for another cause does not use it up.
         machine.boot_slots()[0] != machine.system()
             || environment(&machine.config()) != environment(&booted)
+            || read_by_containerd(&machine.config(), machine)
+                != read_by_containerd(&booted, machine)
             || !monitor.modules[&machine.now().boot_id].is_subset(&modules(&machine.config()))
             || !self.is_healthy(machine)
             || requests.any(|operation| {
@@ -489,6 +491,17 @@ impl World {
 fn environment(config: &str) -> Vec<&str> {
     config
         .lines()
-        .filter(|line| line.contains("BOOT_"))
+        .filter(|line| line.contains("BOOT_") || line.contains("https_proxy"))
         .collect()
+}
+
+/// The documents that containerd reads only when it starts.
+fn read_by_containerd(config: &str, machine: &Node) -> Vec<Value> {
+    let is_before_1_14 = machine.system().version.as_str() < "v1.14";
+    let mut all = ichor_fake_talos::documents(config).to_vec();
+    all.retain(|document| {
+        document["kind"] == "TrustedRootsConfig"
+            || (document["kind"] == "RegistryAuthConfig" && is_before_1_14)
+    });
+    all
 }

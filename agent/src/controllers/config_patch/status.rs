@@ -23,7 +23,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::removal::{self, Candidates};
 use crate::migrate::{INACTIVE_MARK, mark_as_current};
-use crate::procedures::configure::{held_reason, refusal, reverted};
+use crate::procedures::configure::{awaiting_boot, held_reason, refusal, reverted};
 use crate::runtime::time;
 
 /// The facts about a machine that all its patches share.
@@ -237,7 +237,10 @@ fn caveats(said: &ParsedPatch, machines: &[MachineView<'_>]) -> Vec<String> {
     let mut notes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for entry in said.entries.iter().flat_map(Entries::keys) {
         let risk = risk(&entry.map, &entry.key, None);
-        if !risk.note.is_empty() && reached.clone().any(|view| view.wanted.contains_key(entry)) {
+        if !risk.note.is_empty()
+            && !risk.awaits_boot
+            && reached.clone().any(|view| view.wanted.contains_key(entry))
+        {
             notes.entry(risk.note).or_default().push(entry.title());
         }
     }
@@ -389,6 +392,10 @@ fn progress_of(
     } else {
         PatchState::Applied
     };
+    let is_contributed = |title: &String| own.iter().any(|(entry, _)| entry.title() == *title);
+    if let (PatchState::Applied, Some(message)) = (state, awaiting_boot(machine, is_contributed)) {
+        return item(machine, PatchState::Pending, reboot_pending, message);
+    }
     let applied = ConfigurationReason::Applied.as_str();
     let condition = condition.filter(|c| state != PatchState::Applied && c.reason != applied);
     // The reboot may be pending for another patch.

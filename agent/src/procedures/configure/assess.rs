@@ -199,6 +199,7 @@ pub(super) fn assess(
         now,
     );
     record.advance_failure(&machine, boot_id);
+    (record.awaiting_boot).take_if(|applied| boot_id.is_some_and(|now| now != applied.boot_id));
     if super::record::is_trial_resumed(&machine) {
         record.retry_failed();
     }

@@ -327,6 +327,7 @@ mod tests {
                 left_behind: Vec::new(),
                 node: ichor_machine_config::NodeChanges::default(),
                 closures: Vec::new(),
+                awaiting_boot: Vec::new(),
             }),
             settled: true,
             settle: Duration::from_mins(2),
@@ -357,6 +358,7 @@ mod tests {
                 left_behind: Vec::new(),
                 node: ichor_machine_config::NodeChanges::default(),
                 closures: Vec::new(),
+                awaiting_boot: Vec::new(),
             }),
             ..lacks()
         }

@@ -41,10 +41,13 @@ pub(super) async fn check_dns(
     is_local: bool,
 ) -> Result<Option<Warning>, Unhealthy> {
     let titles = open_titles(&planned.plan, |map| map.to_lowercase().contains("kubelet"));
+    // An edit of a suspected setting can be another mistake, unlike its removal.
+    let mut open = planned.plan.entries.iter().filter(|entry| entry.is_open());
+    let is_undo = open.all(|entry| entry.patch.is_empty()) && undoes(machine, titles.clone());
     let is_tested = planned.plan.trial == Trial::Runs
         && !titles.is_empty()
         && !Check::ClusterDns.is_skipped(patches, machine)
-        && !undoes(machine, titles);
+        && !is_undo;
     let change = is_tested.then(|| DnsChange::between(&planned.persistent, &planned.active));
     let Some(change) = change.flatten() else {
         return Ok(None);

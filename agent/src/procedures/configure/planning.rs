@@ -94,6 +94,7 @@ impl Planner<'_> {
         let data = Box::pin(self.data(talos, &active)).await?;
         let context = &Context {
             data: data.as_ref(),
+            others: self.all,
             surroundings: surroundings.as_ref().ok().and_then(Option::as_ref),
             ..self.context
         };
@@ -164,6 +165,7 @@ impl Planner<'_> {
             plan.entries = self.recorded.to_vec();
             plan.released.clear();
             plan.closures.clear();
+            plan.awaiting_boot.clear();
         } else if theirs.is_some() {
             plan.text.get_or_insert_with(|| base.clone());
         }

@@ -2,7 +2,7 @@
 //! continues from the same point.
 
 use ichor_api::conditions::IntentStep;
-use ichor_api::config_record::{HeldChange, LeftBehind};
+use ichor_api::config_record::{AwaitingBoot, HeldChange, LeftBehind};
 use ichor_api::machine::{
     BootChange, BootFailure, ConfigurationEntry, EntryState, TalosMachineStatus,
 };
@@ -21,6 +21,7 @@ use super::report::titles;
 pub(super) struct Record {
     pub entries: Vec<ConfigurationEntry>,
     pub pending: Vec<BootChange>,
+    pub awaiting_boot: Option<Box<AwaitingBoot>>,
     pub held: Vec<HeldChange>,
     pub left_behind: Vec<LeftBehind>,
     pub failure: Option<BootFailure>,
@@ -41,6 +42,7 @@ impl Record {
         Self {
             entries: status.configuration,
             pending: status.pending_boot_changes,
+            awaiting_boot: status.awaiting_boot,
             held: status.held_changes,
             left_behind: status.left_behind,
             failure: status.boot_failure,
@@ -53,6 +55,7 @@ impl Record {
     pub fn store(&self, status: &mut TalosMachineStatus) {
         status.configuration.clone_from(&self.entries);
         status.pending_boot_changes.clone_from(&self.pending);
+        status.awaiting_boot.clone_from(&self.awaiting_boot);
         status.held_changes.clone_from(&self.held);
         status.left_behind.clone_from(&self.left_behind);
         status.boot_failure.clone_from(&self.failure);

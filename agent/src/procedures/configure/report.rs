@@ -115,6 +115,9 @@ pub(super) fn verdict(
             ),
         );
     }
+    if let Some(message) = awaiting_boot(machine, |_| true) {
+        return (Reason::RebootPending, message);
+    }
     // After the reboots, because automatic reboots select machines by their reason.
     // With no reboot pending, the file that a change needs is usually held itself.
     let held = machine.held_changes().iter();
@@ -131,6 +134,17 @@ pub(super) fn verdict(
         ""
     };
     (Reason::Applied, format!("all patches are applied{except}"))
+}
+
+/// Describes the applied changes of `machine` that need a boot, if `select` accepts one's title.
+pub fn awaiting_boot(machine: &TalosMachine, select: impl Fn(&String) -> bool) -> Option<String> {
+    let titles = &machine.awaiting_boot()?.entries;
+    titles.iter().any(select).then(|| {
+        format!(
+            "the change to {} is applied, but the image pulls of pods use it only after a reboot",
+            list(titles)
+        )
+    })
 }
 
 pub fn held_reason(change: &HeldChange) -> Reason {

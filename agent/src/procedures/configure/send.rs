@@ -62,6 +62,12 @@ impl Request for Reconfigure {
             volumes::invalidate(&observed.machine, status);
             if let Some(boot_id) = &observed.boot_id {
                 repair::remember(&observed.machine, plan, boot_id, status);
+                for title in &plan.awaiting_boot {
+                    let applied = status.awaiting_boot.get_or_insert_default();
+                    applied.boot_id.clone_from(boot_id);
+                    applied.entries.retain(|known| known != title);
+                    applied.entries.push(title.clone());
+                }
             }
             if let Some(trial) = &mut status.trial {
                 // Saving the boot configuration passes no gate, so the trial after it must still do so.
@@ -91,6 +97,7 @@ impl Request for Reconfigure {
         status.configuration = recorded.map_or_else(Vec::new, |s| s.configuration.clone());
         status.recovery = recorded.and_then(|s| s.recovery.clone());
         status.trial = recorded.and_then(|s| s.trial.clone());
+        status.awaiting_boot = recorded.and_then(|s| s.awaiting_boot.clone());
     }
 
     async fn recheck(

@@ -2,12 +2,17 @@
 
 use ichor_api::recovery::Recovery;
 use ichor_api::upgrade::Component;
-use ichor_machine_config::on_record;
+use ichor_k8s::DirectReader;
+use ichor_machine_config::network::registries::{RegistryChange, can_set_proxy};
+use ichor_machine_config::{on_record, title};
+use ichor_rollout::registries::expect;
 use ichor_rollout::standing::Step;
+use ichor_text::abridged;
 
 use super::observe::Observed;
 use crate::error::PassError;
 use crate::probe::recovery::{baseline, passed_checks, step_entry};
+use crate::probe::registries::responding;
 use crate::runtime::context::Context;
 
 /// The record to store with the reboot's intent.
@@ -20,7 +25,13 @@ pub(super) async fn read(
     };
     let (operation, mut step) = (&observed.operation, Step::default());
     let staged = on_record(machine).iter().filter(|e| e.boot_id.is_some());
-    step.entries = staged.map(step_entry).collect();
+    step.entries = staged.clone().map(step_entry).collect();
+    let proxies = staged.filter(|entry| can_set_proxy(&entry.map));
+    let mut for_pulls: Vec<_> = proxies.map(|entry| title(&entry.map, &entry.key)).collect();
+    for applied in machine.awaiting_boot().iter().flat_map(|all| &all.entries) {
+        step.entries.entry(applied.clone()).or_default();
+        for_pulls.push(applied.clone());
+    }
     let is_ready = observed.snapshot.node_ready == Some(true);
     // Only a rollout evaluates the health checks, and not for a repair.
     if operation.is_rollout() && is_ready {
@@ -31,5 +42,16 @@ pub(super) async fn read(
         step.talos_target = planned.or_else(|| Some(cluster.target_id(Component::Talos)));
     }
     let node = observed.kubernetes.as_ref().zip(observed.node.as_ref());
-    baseline(ctx, machine, node.filter(|_| is_ready), step).await
+    let mut record = baseline(ctx, machine, node.filter(|_| is_ready), step).await?;
+    if let (Some(record), Some((client, _))) = (&mut record, node.filter(|_| !for_pulls.is_empty()))
+        && let Ok(config) = ctx.credentials.talos(cluster).await
+        && let Ok(talos) = ctx.connect(&config, &machine.spec.address)
+        && let Ok(running) = talos.configuration().await
+    {
+        let reader = DirectReader::new(client.clone());
+        for repository in responding(&reader, &talos, &RegistryChange::of_all(&running)).await? {
+            expect(record, repository, &abridged(&for_pulls, 3));
+        }
+    }
+    Ok(record)
 }

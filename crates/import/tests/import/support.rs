@@ -55,6 +55,7 @@ pub fn options<'a>() -> Options<'a> {
         against: None,
         priority: -100,
         prefix: None,
+        taken: &[],
         partial: false,
         layout: ichor_import::Layout::Stream,
     }

@@ -10,6 +10,7 @@ use ichor_api::machine::{BootChange, ConfigurationEntry, EntryState};
 use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::{TalosMachine, TalosOperation};
 use ichor_rollout::Machine;
+use ichor_rollout::registries::is_undecided;
 use ichor_rollout::stored::undoes;
 use ichor_rules::availability::is_off;
 use ichor_rules::count::{counts_as_approved, recorded_as_no_voter};
@@ -198,8 +199,9 @@ pub fn hold(
         return None;
     }
     let titles = group.iter().map(|change| title(&change.map, &change.key));
-    // A correction starts where workloads are lost, because any other reboot would wait for that loss.
-    let failing = peers(machine, all).filter(|peer| has_lost_workloads_to(group, peer));
+    // A correction starts where workloads or pulls are lost, because any other reboot would wait for that loss.
+    let failing = peers(machine, all)
+        .filter(|peer| has_lost_workloads_to(group, peer) || has_lost_pulls_to(group, peer));
     if !(undoes(machine, titles) || has_lost_workloads_to(group, machine))
         && let Some(canary) = booted_with(group, machine, all).chain(failing).next()
     {
@@ -263,7 +265,7 @@ pub fn is_recovering_from(group: &[BootChange], machine: &TalosMachine) -> bool 
     let mut titles = group.iter().map(|change| title(&change.map, &change.key));
     has_lost_workloads_to(group, machine)
         || machine.recovery().is_some_and(|record| {
-            record.healthy_since.is_none()
+            (record.healthy_since.is_none() || is_undecided(record))
                 && !record.skipped
                 && titles.any(|title| record.entries.contains(&title))
         })
@@ -274,6 +276,12 @@ fn has_lost_workloads_to(group: &[BootChange], machine: &TalosMachine) -> bool {
     machine
         .workload_record()
         .is_some_and(|record| titles.any(|title| record.suspected_entries.contains_key(&title)))
+}
+
+fn has_lost_pulls_to(group: &[BootChange], machine: &TalosMachine) -> bool {
+    let titles = group.iter().map(|change| title(&change.map, &change.key));
+    let mut probes = machine.damage().into_iter().flat_map(|r| &r.registries);
+    probes.any(|probe| probe.lost) && undoes(machine, titles)
 }
 
 fn is_proven(group: &[BootChange], machine: &TalosMachine, all: &[&TalosMachine]) -> bool {

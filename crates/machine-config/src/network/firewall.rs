@@ -13,14 +13,18 @@ use super::{Check, Host, Surroundings, items};
 use crate::config::Config;
 use crate::merge::{self, Rules};
 use crate::record::{codec, owned_value};
+use crate::risk::covers;
 use crate::schema::LEGACY;
 use crate::{Entry, Wanted, is_of, on_record};
 
 const RULE: &str = "NetworkRuleConfig";
 const DEFAULT_ACTION: &str = "NetworkDefaultActionConfig";
 
+/// The default port of the API server.
+const API_SERVER: u64 = 6443;
+
 /// Each service with its TCP ports, and what happens without them.
-const SERVICES: [(Check, &[u64], &str); 3] = [
+const SERVICES: [(Check, &[u64], &str); 5] = [
     (
         Check::Etcd,
         &[2379, 2380],
@@ -36,6 +40,16 @@ const SERVICES: [(Check, &[u64], &str); 3] = [
         &[10250],
         "kubectl logs and kubectl exec would fail",
     ),
+    (
+        Check::ApiServer,
+        &[API_SERVER],
+        "new connections from its kubelet and pods to this API server would fail",
+    ),
+    (
+        Check::Apid,
+        &[50000],
+        "neither talosctl nor an agent on that control plane could reach this machine",
+    ),
 ];
 
 /// Whether a kind, or the title of an entry, belongs to the firewall.
@@ -50,6 +64,7 @@ pub struct Firewall {
     rules: Vec<Value>,
     /// Traffic through KubeSpan passes no rule.
     has_kubespan: bool,
+    api_port: Option<u64>,
 }
 
 /// Why a closed port may do no harm.
@@ -108,12 +123,15 @@ impl Firewall {
         let rules = config.iter().filter(|(entry, _)| entry.map == RULE);
         let kubespan = config.field("KubeSpanConfig", "enabled");
         let kubespan = kubespan.or(config.field(LEGACY, "machine.network.kubespan.enabled"));
+        let api_port = config.field("KubeAPIServerConfig", "apiPort");
+        let api_port = api_port.or(config.field(LEGACY, "cluster.controlPlane.localAPIServerPort"));
         Self {
             blocks: config
                 .field(DEFAULT_ACTION, "ingress")
                 .is_some_and(|a| a == "block"),
             rules: rules.map(|(_, rule)| rule.clone()).collect(),
             has_kubespan: kubespan.is_some_and(|enabled| enabled == true),
+            api_port: api_port.and_then(Value::as_u64).filter(|port| *port != 0),
         }
     }
 
@@ -141,7 +159,10 @@ impl Firewall {
     ) -> Option<Self> {
         let is_read = |entry: &Entry| {
             is_part(&entry.map)
-                || ["KubeSpanConfig", "machine.network.kubespan"].contains(&&*entry.map)
+                || covers(
+                    "KubeSpanConfig machine.network.kubespan KubeAPIServerConfig cluster.controlPlane",
+                    &entry.map,
+                )
         };
         let mut config = Config::blank();
         for (entry, value) in values.filter(|(entry, _)| is_read(entry)) {
@@ -218,10 +239,16 @@ impl Firewall {
         let each = SERVICES
             .into_iter()
             .filter_map(|(check, ports, consequence)| {
-                let is_client = |peer: &&Host| {
-                    (around.host.is_control_plane || check == Check::Kubelet)
-                        && peer.is_control_plane != (check == Check::Trustd)
+                let is_client = |peer: &&Host| match check {
+                    Check::Kubelet | Check::Apid => peer.is_control_plane,
+                    Check::ApiServer => around.host.is_control_plane,
+                    _ => {
+                        around.host.is_control_plane
+                            && peer.is_control_plane == (check == Check::Etcd)
+                    }
                 };
+                let configured = self.api_port.filter(|_| check == Check::ApiServer);
+                let ports = configured.as_ref().map_or(ports, std::slice::from_ref);
                 let clients = around.peers.iter().filter(is_client);
                 let mut closed: Vec<_> = clients
                     .flat_map(|peer| ports.iter().map(move |&port| (port, peer)))

@@ -40,6 +40,13 @@ pub(crate) fn is_jumbo(value: &Value) -> bool {
     value["mtu"].as_u64() > Some(STANDARD) || nested.any(is_jumbo)
 }
 
+/// The static addresses of a link, in either form.
+pub(super) fn addresses(link: &Value) -> impl Iterator<Item = IpAddr> {
+    let all = items(&link["addresses"]).chain([&link["cidr"]]);
+    let all = all.filter_map(|item| item.get("address").unwrap_or(item).as_str());
+    all.filter_map(|text| text.split('/').next()?.parse().ok())
+}
+
 /// A link in a configuration.
 #[derive(Default)]
 struct Setting {
@@ -54,8 +61,6 @@ struct Setting {
 
 impl Setting {
     fn new(names: Vec<String>, link: &Value) -> Self {
-        let addresses = items(&link["addresses"]).chain([&link["cidr"]]);
-        let addresses = addresses.filter_map(|item| item.get("address").unwrap_or(item).as_str());
         let members = [
             &link["links"],
             &link["bond"]["interfaces"],
@@ -69,9 +74,7 @@ impl Setting {
         Self {
             names,
             mtu: link["mtu"].as_u64().unwrap_or_default(),
-            addresses: addresses
-                .filter_map(|text| text.split('/').next()?.parse().ok())
-                .collect(),
+            addresses: addresses(link).collect(),
             parents: parents.map(str::to_owned).chain(selected).collect(),
             absorbs: link.get("vlanID").or(link.get("vlanId")).is_none(),
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use crate::Entry;
 use crate::config::Config;
 use crate::risk::{covers, table};
 use crate::schema::LEGACY;
@@ -11,6 +12,28 @@ use crate::schema::LEGACY;
 /// Whether the field or document `map` decides how a machine reaches registries.
 pub fn is_part(map: &str) -> bool {
     covers(table::REGISTRIES, map)
+}
+
+/// Whether the field or document `map` can set a proxy, which the machine uses from its next boot on.
+pub fn can_set_proxy(map: &str) -> bool {
+    covers(table::ENVIRONMENT, map)
+}
+
+/// The parts of the registry settings `value` that containerd may read only when it starts.
+pub(crate) fn read_at_start<'v>(
+    entry: &Entry,
+    value: Option<&'v Value>,
+) -> Vec<(&'v str, &'v Value)> {
+    if entry.is_document() {
+        return Vec::from_iter(value.map(|document| ("", document)));
+    }
+    let hosts = value
+        .and_then(|value| value["config"].as_object())
+        .into_iter()
+        .flatten();
+    hosts
+        .filter_map(|(host, settings)| Some((host.as_str(), settings.get("auth")?)))
+        .collect()
 }
 
 /// A change of mirrors, credentials or trusted certificates.
@@ -23,6 +46,15 @@ pub struct RegistryChange {
 }
 
 impl RegistryChange {
+    /// A change that affects every registry of the machine with `config`.
+    pub fn of_all(config: &str) -> Self {
+        Self {
+            hosts: ["*".to_owned()].into(),
+            kubelet_image: Config::parse(config).as_ref().and_then(kubelet_image),
+            settings: Vec::new(),
+        }
+    }
+
     /// The change between two configurations, if there is one.
     pub fn between(before: &str, after: &str) -> Option<Self> {
         let (before, after) = (Config::parse(before)?, Config::parse(after)?);
@@ -30,11 +62,9 @@ impl RegistryChange {
         let all = old.iter().chain(&new);
         let changed = all.filter(|setting| old.contains(setting) != new.contains(setting));
         let hosts: BTreeSet<_> = changed.map(|(host, _)| host.clone()).collect();
-        let image = before.field("KubeletConfig", "image");
-        let image = image.or(before.field(LEGACY, "machine.kubelet.image"));
         (!hosts.is_empty()).then(|| Self {
             hosts,
-            kubelet_image: image.and_then(Value::as_str).map(str::to_owned),
+            kubelet_image: kubelet_image(&before),
             settings: new,
         })
     }
@@ -51,6 +81,12 @@ impl RegistryChange {
             || (registry == "docker.io" && host.ends_with(".docker.io"))
             || self.settings.iter().any(is_mirror)
     }
+}
+
+fn kubelet_image(config: &Config) -> Option<String> {
+    let image = config.field("KubeletConfig", "image");
+    let image = image.or(config.field(LEGACY, "machine.kubelet.image"));
+    image?.as_str().map(str::to_owned)
 }
 
 /// Each setting with its host.

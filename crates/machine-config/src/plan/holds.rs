@@ -7,8 +7,9 @@ use super::ownership::Ownership;
 use super::step::Planner;
 use super::{data, node};
 use crate::entry::{Entry, MOVED, is_within};
-use crate::forms::{Component, Form};
+use crate::forms::{Component, Form, Loss};
 use crate::network::Check;
+use crate::network::identity::Shared;
 use crate::record::codec::{self, ABSENT, KeyError};
 use crate::{checks, extension_services, risk};
 
@@ -19,6 +20,10 @@ pub(super) enum Held {
     Guarded(Vec<&'static str>),
     #[error("{0}")]
     Firewall(String),
+    #[error(transparent)]
+    Shared(Shared),
+    #[error(transparent)]
+    Move(Loss),
     #[error(
         "the new link settings raise the MTU for the machine's address above 1500, which Ichor cannot test. If the network drops such frames, new connections hang, and a rebooted control plane cannot rejoin etcd. Test two hosts with that MTU on the same switches (for 9000: ping -M do -s 8972 ADDRESS), then add this to the patch: spec.allow: [mtu]"
     )]
@@ -106,7 +111,11 @@ impl Held {
 
     pub fn reason(&self) -> HeldReason {
         match self {
-            Self::Guarded(_) | Self::Firewall(_) | Self::Mtu => HeldReason::Guarded,
+            Self::Guarded(_)
+            | Self::Firewall(_)
+            | Self::Mtu
+            | Self::Shared(_)
+            | Self::Move(Loss::Settings(_)) => HeldReason::Guarded,
             Self::VolumeInUse(..)
             | Self::HidesFiles(_)
             | Self::MountInUse(_)

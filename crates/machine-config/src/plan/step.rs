@@ -14,7 +14,7 @@ use super::ownership::Ownership;
 use super::{files, left_behind};
 use crate::config::Config;
 use crate::data::volume_id;
-use crate::network::mtu;
+use crate::network::{mtu, registries};
 use crate::record::codec::{self, ABSENT, KeyError};
 use crate::record::slot::{Content, Store};
 use crate::record::{Record, applied, is_secret};
@@ -58,6 +58,8 @@ pub(super) struct Step {
     pub change: Option<(Batch, Option<Value>)>,
     /// Whether the change returns to the last working value.
     pub is_return: bool,
+    /// Whether the change is applied at once, and is complete only after a boot.
+    pub awaits_boot: bool,
     /// For a change of links, the value without any patch.
     pub original: Option<Value>,
     /// Whether the machine lacks a value that is recorded as sent.
@@ -199,6 +201,9 @@ impl<'p> Planner<'p> {
                 step.original = own.original.get().cloned();
             }
             let risk = risk::of_paths(&paths, self.store.context.talos_version);
+            step.awaits_boot = risk.awaits_boot
+                && registries::read_at_start(entry, own.actual.get())
+                    != registries::read_at_start(entry, own.target.get());
             let needs_boot = risk.class == Class::Reboot
                 || self.reloads_module(&own, old)
                 || (own.target.value.is_some()

@@ -60,8 +60,9 @@ fn page() -> Result<String, std::fmt::Error> {
     }
     writeln!(
         out,
-        "\nChanging or removing a kernel module needs a reboot. Before Talos 1.14, so do {}.",
-        code(table::REBOOT_BEFORE_1_14)
+        "\nChanging or removing a kernel module needs a reboot. Before Talos 1.14, so do {}.\nBefore Talos 1.14, the credentials in {} are applied at once, and reach pods only after a reboot.",
+        code(table::REBOOT_BEFORE_1_14),
+        code(table::CREDENTIALS)
     )?;
     out += "\n## Refused\n\nDeleting a section or document that contains one of these is also refused. If it can contain a refused argument,\nthe deletion is withheld only on the machines that have that argument.\n\n| Paths | Reason |\n|---|---|\n";
     for (reason, paths) in table::REFUSED {

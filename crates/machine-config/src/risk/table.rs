@@ -10,6 +10,7 @@ const fn quiet(class: Class, note: &'static str) -> Risk {
         class,
         note,
         restarts: false,
+        awaits_boot: false,
     }
 }
 
@@ -18,13 +19,25 @@ const fn restarts(class: Class, note: &'static str) -> Risk {
         class,
         note,
         restarts: true,
+        awaits_boot: false,
     }
 }
 
 pub const DEFAULT: Risk = quiet(Unclassified, "the change may need a reboot to take effect");
 pub const AT_BOOT: Risk = quiet(Reboot, "");
 
-pub const RISKS: [(Risk, &str); 15] = [
+pub const READ_AT_START: Risk = Risk {
+    awaits_boot: true,
+    ..quiet(
+        Live,
+        "applied at once, but the image pulls of pods use the change only after a reboot",
+    )
+};
+
+/// Before Talos 1.14, containerd reads these registry credentials only when it starts.
+pub const CREDENTIALS: &str = "machine.registries.config RegistryAuthConfig";
+
+pub const RISKS: [(Risk, &str); 17] = [
     (
         quiet(Live, ""),
         "machine.sysctls machine.sysfs machine.nodeLabels machine.nodeAnnotations \
@@ -32,9 +45,17 @@ pub const RISKS: [(Risk, &str); 15] = [
         machine.udev cluster.adminKubeconfig cluster.allowSchedulingOnControlPlanes \
         cluster.allowSchedulingOnMasters EventSinkConfig ExistingVolumeConfig ExternalVolumeConfig \
         FilesystemScrubConfig FilesystemTrimConfig KernelModuleConfig KmsgLogConfig KubeNodeConfig.taints \
-        OOMConfig RawVolumeConfig RegistryAuthConfig RegistryMirrorConfig RegistryTLSConfig \
-        SwapVolumeConfig SysctlConfig SysfsConfig TrustedRootsConfig UdevRulesConfig UserVolumeConfig \
+        OOMConfig RawVolumeConfig RegistryMirrorConfig RegistryTLSConfig \
+        SwapVolumeConfig SysctlConfig SysfsConfig UdevRulesConfig UserVolumeConfig \
         WatchdogTimerConfig ZswapConfig",
+    ),
+    (READ_AT_START, "TrustedRootsConfig"),
+    (
+        quiet(
+            Live,
+            "Talos restarts containerd, whose containers keep running",
+        ),
+        "RegistryAuthConfig",
     ),
     // Talos 1.14 copies the taints into the kubelet's configuration.
     (
@@ -136,8 +157,11 @@ pub const RISKS: [(Risk, &str); 15] = [
 /// The settings that decide how a machine reaches registries.
 pub const REGISTRIES: &str = "machine.registries RegistryAuthConfig RegistryMirrorConfig RegistryTLSConfig TrustedRootsConfig";
 
+/// The variables of Talos' services.
+pub const ENVIRONMENT: &str = "machine.env EnvironmentConfig";
+
 /// The note for proxy variables in the machine's environment.
-pub const PROXY: &str = "not checked: image pulls through the proxy";
+pub const PROXY: &str = "the canary tests an image pull through the proxy after its reboot";
 
 /// The settings whose effect shows only in new pods or new connections, with their note in a plan.
 pub const UNTESTED: [(&str, &str); 5] = [

@@ -5,7 +5,7 @@ use ichor_api::machine::EntryState;
 use serde_json::json;
 
 use super::examples::read;
-use super::machine::{Machine, adopting, assert_equivalent, document, inline, object};
+use super::machine::{Machine, adopting, allowing, assert_equivalent, document, object};
 use crate::Effect::Tried;
 use crate::forms::{Component, conflicts, predict};
 use crate::{ParsedPatch, validate, wanted};
@@ -13,6 +13,20 @@ use crate::{ParsedPatch, validate, wanted};
 const MOUNT: &str =
     "machine: {kubelet: {extraMounts: [{destination: /var/a, type: bind, source: /var/a}]}}";
 const NO_SECTION: &str = "machine: {kubelet: {$patch: delete}}";
+
+/// A patch that accepts every loss of its move.
+fn inline(name: &str, text: &str) -> ParsedPatch {
+    let sections = Component::ALL.map(|component| component.section);
+    sections
+        .into_iter()
+        .fold(super::machine::inline(name, text), allowing)
+}
+
+/// The documents without which the API server does not start from its document.
+fn companions() -> String {
+    document("KubeAuthenticationConfig", "configuration: {jwt: []}")
+        + &document("KubeAuthorizerConfig", "name: rbac, type: RBAC")
+}
 
 fn generated(version: &str) -> Machine {
     Machine::new(&read(&format!(
@@ -34,10 +48,15 @@ fn every_component_moves_in_one_request_and_back_with_its_current_image() {
         } else {
             "extraArgs: {v: '2'}"
         };
+        let more = if name == "apiServer" {
+            companions()
+        } else {
+            String::new()
+        };
         let moves = [
             (
                 "v1.13",
-                section("$patch: delete") + &document(component.kind, own),
+                section("$patch: delete") + &document(component.kind, own) + &more,
             ),
             (
                 "v1.14",
@@ -255,4 +274,62 @@ fn only_a_name_server_with_an_address_conflicts_with_the_resolver_document() {
         conflicts(&(main + &document("ResolverConfig", ""))).len()
     });
     assert_eq!(counts, [0, 1, 1]);
+}
+
+#[test]
+fn a_move_names_the_values_of_other_patches_whether_or_not_they_are_applied() {
+    use super::machine::inline;
+    let text = NO_SECTION.to_owned()
+        + &document("KubeletConfig", "defaultRuntimeSeccompProfileEnabled: true");
+    let mut patches = vec![inline("a", MOUNT), inline("b", &text)];
+    for is_applied in [false, true] {
+        let mut machine = generated("v1.13");
+        machine.apply(&patches[..usize::from(is_applied)]);
+        assert_eq!(machine.apply(&patches), []);
+        let message = &machine.held[0].message;
+        assert!(
+            message.contains("would drop machine.kubelet.extraMounts. "),
+            "{message}"
+        );
+    }
+    let loss = crate::forms::predicted_loss(&patches[1], &patches, &object());
+    assert!(
+        loss.unwrap()
+            .to_string()
+            .contains("would drop machine.kubelet.extraMounts. ")
+    );
+    patches[1].patch.spec.allow = vec!["machine.kubelet.extraMounts".to_owned()];
+    crate::admit(&patches[1].patch.spec, false).unwrap();
+    assert_eq!(generated("v1.13").apply(&patches), [Tried]);
+}
+
+#[test]
+fn a_node_document_must_keep_the_role_of_a_control_plane() {
+    let role = "node-role.kubernetes.io/control-plane";
+    for (fields, sent) in [
+        ("taints: {a: 'b:NoSchedule'}".to_owned(), 0),
+        (
+            format!("labels: {{{role}: ''}}, taints: {{{role}: NoSchedule}}"),
+            2,
+        ),
+    ] {
+        let mut machine = generated("v1.13");
+        let patch = super::machine::inline("p", &document("KubeNodeConfig", &fields));
+        assert_eq!(machine.apply(&[patch]).len(), sent, "{:?}", machine.held);
+        let held = &machine.held;
+        assert!(
+            held.iter().all(|held| held.message.contains(role)),
+            "{held:?}"
+        );
+    }
+}
+
+#[test]
+fn deleting_a_component_names_no_guard() {
+    let patch = inline("p", "cluster: {apiServer: {$patch: delete}}");
+    let previews = patch
+        .entries
+        .unwrap()
+        .preview(ichor_api::MachineRole::ControlPlane, None);
+    assert!(previews.iter().all(|preview| preview.guards.is_empty()));
 }

@@ -59,7 +59,7 @@ fn rule(name: &str, ports: &str, ingress: &str) -> String {
 fn a_firewall_is_held_only_if_it_newly_excludes_every_address_of_a_peer() {
     let block = document("NetworkDefaultActionConfig", "ingress: block");
     let (open, closed) = (
-        rule("open", "2379-2380, 10250, 50001", LAN),
+        rule("open", "2379-2380, 6443, 10250, 50000-50001", LAN),
         rule("a", "2380", NOBODY),
     );
     let kubespan = document("KubeSpanConfig", "enabled: true");
@@ -70,7 +70,7 @@ fn a_firewall_is_held_only_if_it_newly_excludes_every_address_of_a_peer() {
         (
             "",
             &block,
-            "firewall.etcd, firewall.trustd, firewall.kubelet",
+            "firewall.etcd, firewall.trustd, firewall.kubelet, firewall.apiServer, firewall.apid",
             0,
         ),
         ("", &format!("{block}{open}"), "", 0),
@@ -78,7 +78,9 @@ fn a_firewall_is_held_only_if_it_newly_excludes_every_address_of_a_peer() {
         (&format!("{block}{open}"), &closed, "", 0),
         (&closed, &rule("b", "2380", NOBODY), "", 0),
         ("", &closed.replace("tcp", "udp"), "", 0),
-        ("", &rule("a", "2381-10249", NOBODY), "", 0),
+        ("", &rule("a", "2381-6442, 6444-10249", NOBODY), "", 0),
+        ("", &rule("a", "6443", NOBODY), "firewall.apiServer", 0),
+        ("", &rule("a", "50000", NOBODY), "firewall.apid", 0),
         (
             "",
             &rule("a", "10000-11000", "{subnet: '::/0'}"),

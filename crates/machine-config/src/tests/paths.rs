@@ -170,6 +170,9 @@ fn a_document_and_its_older_form_are_exchanged_in_one_change() {
         &(older.to_owned() + &document("KubeNodeConfig", "$patch: delete")),
     )];
     let mut machine = Machine::new(&original);
+    assert_eq!(machine.apply(&patches), []);
+    let lost = ["machine.kubelet.nodeIP", "machine.nodeLabels.a"];
+    let patches = patches.map(|patch| lost.into_iter().fold(patch, super::machine::allowing));
     assert_eq!(machine.apply(&patches), [Tried]);
     assert_equivalent(
         &machine.text,

@@ -248,6 +248,24 @@ spec:
                 description: The version of the API server on this control plane.
                 nullable: true
                 type: string
+              awaitingBoot:
+                description: >-
+                  Applied changes, such as a trusted certificate, that reach the image pulls of
+                  pods only after a reboot.
+                nullable: true
+                properties:
+                  bootID:
+                    description: The boot in which the changes were applied.
+                    type: string
+                  entries:
+                    description: The names of the changed entries.
+                    items:
+                      type: string
+                    type: array
+                required:
+                - bootID
+                - entries
+                type: object
               bootFailure:
                 description: >-
                   The last boot-time change that left this machine unhealthy. No machine receives

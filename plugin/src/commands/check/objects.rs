@@ -52,6 +52,15 @@ pub fn add(forecast: &mut Forecast<'_>) {
             (None, Some(_)) => "create the object".to_owned(),
             (Some(old), Some(new)) => {
                 let mut fields = changed_fields(old, new);
+                // A new section also gets its defaults, which have applied without the section.
+                if let Some([old, new]) = &change.written {
+                    let is_written = |manifest: &Value, path: &String| {
+                        manifest
+                            .pointer(&format!("/{}", path.replace('.', "/")))
+                            .is_some()
+                    };
+                    fields.retain(|path| is_written(old, path) || is_written(new, path));
+                }
                 let is_version =
                     |path: &str| ["spec.talos.version", "spec.kubernetes.version"].contains(&path);
                 fields.retain(|path| {

@@ -29,8 +29,8 @@ use crate::ui::output;
 pub struct ImportArgs {
     /// Patch files in the order in which they apply, a talconfig.yaml, a topf.yaml or an Omni cluster template
     ///
-    /// Use - for stdin
-    #[arg(value_name = "FILE", required_unless_present = "rendered", value_hint = ValueHint::FilePath)]
+    /// Use - for stdin, and FILE=MACHINE for a patch of one TalosMachine
+    #[arg(value_name = "FILE", value_parser = parse_file, required_unless_present = "rendered", value_hint = ValueHint::FilePath)]
     pub files: Vec<PathBuf>,
     /// Import complete machine configurations: a directory of HOST.yaml files, or the output of talosctl get machineconfig -o yaml
     ///
@@ -44,7 +44,7 @@ pub struct ImportArgs {
     pub base_dir: Option<PathBuf>,
     /// Write a Kustomize directory instead of printing: the TalosCluster in Observe mode, its machines and its patches
     ///
-    /// The namespace is ichor-clusters unless -n is set. No file is overwritten
+    /// The namespace is ichor-clusters unless -n is set. A directory with a kustomization gains only the patches
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub output_dir: Option<PathBuf>,
     /// The TalosCluster to target
@@ -120,6 +120,7 @@ pub fn run(
         against: args.against.as_deref(),
         priority: args.priority,
         prefix: args.prefix.as_deref(),
+        taken: directory.as_ref().map_or(&[], |existing| &existing.taken),
         partial: args.partial,
         layout: match directory {
             Some(_) => Layout::Directory,
@@ -162,7 +163,8 @@ pub fn run(
         &manifests.plain_text,
         io,
     );
-    if let Some(directory) = directory {
+    if let Some(directory) = &directory {
+        directory.list_in_kustomization(&files)?;
         let secrets = args.secrets_file.as_deref().filter(|_| has_secrets);
         directory.report(&manifests, &files, secrets, io)?;
         return Ok(exit::DONE);
@@ -170,9 +172,6 @@ pub fn run(
     print(manifests, io)?;
     if args.rendered.is_some() {
         io.note("Shared and role patches also reach machines that were not in the input. To check them: kubectl ichor config plan -f FILE");
-    }
-    if args.prefix.is_none() {
-        io.note("They replace any patches with the same names. If you import in several steps, add --prefix NAME.");
     }
     Ok(exit::DONE)
 }
@@ -312,6 +311,13 @@ fn to_yaml(objects: &[Value]) -> Result<String, Error> {
         ""
     };
     Ok(format!("{start}{}", documents.join("---\n")))
+}
+
+fn parse_file(text: &str) -> Result<PathBuf, String> {
+    if let (_, Some(machine)) = ichor_import::split_machine(text.as_ref()) {
+        parse_machine(&machine)?;
+    }
+    Ok(text.into())
 }
 
 fn parse_rename(text: &str) -> Result<(String, String), String> {

@@ -26,8 +26,24 @@ pub enum Unreadable {
     Binary,
     #[error("the file {0}")]
     Limit(limits::Error),
-    #[error("invalid YAML{}", .0.map(|line| format!(" at line {line}")).unwrap_or_default())]
-    Syntax(Option<u64>),
+    #[error("invalid YAML{}{}", .0.map(|line| format!(" at line {line}")).unwrap_or_default(), .1)]
+    Syntax(Option<u64>, &'static str),
+}
+
+impl From<serde_saphyr::Error> for Unreadable {
+    /// Names only the common causes, because the parser's message can quote a value.
+    fn from(error: serde_saphyr::Error) -> Self {
+        let (line, error) = (
+            error.location().map(|at| at.line()),
+            error.without_snippet(),
+        );
+        let cause = match error {
+            serde_saphyr::Error::DuplicateMappingKey { .. } => ": a key is repeated",
+            other if other.to_string().contains("tab") => ": a tab is used for indentation",
+            _ => "",
+        };
+        Self::Syntax(line, cause)
+    }
 }
 
 pub fn unreadable(path: &Path, cause: impl Display) -> Error {
@@ -47,12 +63,12 @@ impl Documents {
     pub fn parse(text: String) -> Result<Self, Unreadable> {
         let options = serde_saphyr::options! {
             budget: serde_saphyr::budget! { max_documents: MAX_DOCUMENTS },
+            // Kubernetes reads YAML 1.1.
+            legacy_octal_numbers: true,
         };
         let documents: Vec<Value> = serde_saphyr::from_multiple_with_options(&text, options)
             .map_err(|error| match limits::check(&text) {
-                Ok(()) | Err(limits::Error::Syntax) => {
-                    Unreadable::Syntax(error.location().map(|at| at.line()))
-                }
+                Ok(()) | Err(limits::Error::Syntax) => error.into(),
                 Err(limit) => Unreadable::Limit(limit),
             })?;
         let (objects, others): (Vec<_>, Vec<_>) = documents
@@ -85,6 +101,13 @@ pub fn read(path: &Path, io: &mut Io<'_>) -> Result<Documents, Error> {
         text(path)
     };
     text.and_then(Documents::parse)
+        .map_err(|cause| unreadable(path, cause))
+}
+
+/// Reads a file.
+pub fn load(path: &Path) -> Result<Documents, Error> {
+    text(path)
+        .and_then(Documents::parse)
         .map_err(|cause| unreadable(path, cause))
 }
 

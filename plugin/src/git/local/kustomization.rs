@@ -13,7 +13,7 @@ use crate::git::build::{ORIGIN, kustomize, origin};
 use crate::git::files::{Index, check_aliases, join};
 use crate::git::items;
 use crate::git::patch_file::temporary;
-use crate::git::tree::{Tree, is_kustomization};
+use crate::git::tree::{Gap, Tree, is_kustomization};
 use crate::ui::error::Error;
 use crate::ui::io::Env;
 
@@ -43,7 +43,13 @@ pub(super) async fn build(
         files: inputs.keys().cloned().collect(),
         ..Index::default()
     };
-    let tree = match Tree::of_kustomization(copy.path(), &index, file, &KINDS) {
+    let tree = Tree::of_kustomization(copy.path(), &index, file, &KINDS);
+    require_valid(place, &inputs, tree.as_ref())?;
+    manifests.unlisted.extend(unlisted(place, file, &inputs)?);
+    manifests
+        .listed
+        .extend(inputs.keys().map(|file| place.shown(file)));
+    let tree = match tree {
         Ok(tree) => tree,
         Err(gap) => {
             manifests
@@ -99,13 +105,59 @@ pub(super) async fn build(
     let patches: Arc<[String]> = patches.into();
     manifests
         .all
-        .extend(found.into_iter().map(|(object, source)| Manifest {
+        .extend(found.into_iter().map(|(object, origin)| Manifest {
             object,
-            file: source.map(|file| place.shown(&file)),
+            file: origin.map(|file| place.shown(&file)),
             is_built: true,
+            source: place.shown(file),
             patches: patches.clone(),
         }));
     Ok(())
+}
+
+/// Fails for a local file that is invalid, and before Kustomize spends its time on one that is too large.
+fn require_valid(
+    place: &Place,
+    inputs: &BTreeMap<String, String>,
+    tree: Result<&Tree, &Gap>,
+) -> Result<(), Error> {
+    let gaps = tree.map_or_else(std::slice::from_ref, |tree| &tree.gaps);
+    let invalid = gaps.iter().find(|gap| gap.is_invalid);
+    let manifests = tree.into_iter().flat_map(|tree| &tree.manifests);
+    let manifests =
+        manifests.filter(|file| inputs.get(*file).is_some_and(|text| mentions_ichor(text)));
+    for file in invalid.map(|gap| &gap.part).into_iter().chain(manifests) {
+        let text = inputs.get(file).cloned().unwrap_or_default();
+        Documents::parse(text).map_err(|cause| place.unreadable(file, cause))?;
+    }
+    invalid.map_or(Ok(()), |gap| {
+        Err(place.unreadable(&gap.part, gap.cause.as_deref().unwrap_or_default()))
+    })
+}
+
+/// The files with Ichor's objects that are beside or below `kustomization`, and not among its `inputs`.
+fn unlisted(
+    place: &Place,
+    kustomization: &str,
+    inputs: &BTreeMap<String, String>,
+) -> Result<Vec<String>, Error> {
+    let (mut found, mut pending) = (Vec::new(), vec![directory_of(kustomization).to_owned()]);
+    while let Some(directory) = pending.pop() {
+        for file in super::entries(place, &directory)? {
+            let path = place.path(&file);
+            if path.is_symlink() || inputs.contains_key(&file) {
+                continue;
+            }
+            if path.is_dir() {
+                pending.extend(place.kustomization(&file).is_none().then_some(file));
+            } else if let Ok(Ok(documents)) = documents::text(&path).map(Documents::parse)
+                && documents.objects.iter().any(ichor_manifests::is_ichor)
+            {
+                found.push(place.shown(&file));
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// Kustomize ends some errors with the text of the patch that it cannot use.
@@ -151,12 +203,8 @@ fn inputs(place: &Place, first: &str) -> Result<BTreeMap<String, String>, Error>
         if is_kustomization(&file) || configurations.contains(&file) {
             check_aliases(&content)
                 .map_err(|cause| place.unreadable(&file, format!("the file {cause}")))?;
-            let documents: Vec<Value> = serde_saphyr::from_multiple(&content).map_err(|error| {
-                place.unreadable(
-                    &file,
-                    Unreadable::Syntax(error.location().map(|at| at.line())),
-                )
-            })?;
+            let documents: Vec<Value> = serde_saphyr::from_multiple(&content)
+                .map_err(|error| place.unreadable(&file, Unreadable::from(error)))?;
             let resolve = |entry: &str| resolve(place, directory_of(&file), entry);
             for fields in &documents {
                 require_paths(place, &file, fields)?;
@@ -190,7 +238,8 @@ fn require_paths(place: &Place, file: &str, fields: &Value) -> Result<(), Error>
         let has_host = entry
             .split_once('/')
             .is_some_and(|(first, _)| first.contains('.') && !first.starts_with('.'));
-        let is_remote = has_host || entry.contains([':', '?', '\n']);
+        let is_url_or_yaml = entry.contains(':') && entry.contains(['/', '@', ' ']);
+        let is_remote = has_host || is_url_or_yaml || entry.contains(['?', '\n']);
         let path = join(directory_of(file), entry).filter(|_| !is_remote);
         let is_missing = |path: &String| {
             let own = place.path(path);

@@ -85,6 +85,7 @@ impl Change {
 
     pub fn new(entry: &Entry, action: Action, risk: &Risk) -> Self {
         let effect = match risk.class {
+            Class::Live if risk.awaits_boot => Effect::Reboot,
             Class::Live => Effect::Live,
             Class::Service | Class::Network | Class::Unclassified => Effect::Trial,
             Class::Reboot => Effect::Reboot,

@@ -344,8 +344,11 @@ fn one_name_for_several_machines_is_reported() {
     let ran = files.run("config import DIR/talconfig.yaml --output-dir DIR/out --rename pi=w-1");
     assert_fails(&ran, &["TalosMachine w-1", "--rename"]);
     files.write("first.yaml", "machine: {network: {hostname: cp-1}}");
-    let ran = files.succeed("config import DIR/first.yaml --of demo --output-dir DIR/out");
-    assert!(ran.err.contains("first.yaml sets a host name"), "{ran:?}");
+    let ran = files.run("config import DIR/first.yaml --of demo --output-dir DIR/out");
+    assert_fails(&ran, &["first.yaml", "sets a host name", "FILE=MACHINE"]);
+    files.succeed("config import DIR/first.yaml=cp-1 --of demo --output-dir DIR/out");
+    let ran = files.run("config import DIR/omni.yaml --of other --output-dir DIR/out");
+    assert_fails(&ran, &["does not list TalosCluster other"]);
 }
 
 #[test]

@@ -3,7 +3,8 @@
 use ichor_fake_talos::TalosVersion::V1_14;
 
 use super::fixture::on_cluster;
-use super::{WORKERS, create, delete, document, having, replace, until, until_unpatched};
+use super::{WORKERS, allow, create, delete, document, having, replace, until, until_unpatched};
+use crate::clock;
 use crate::world::Topology::Single;
 
 #[test]
@@ -20,6 +21,10 @@ fn kubelet_mounts_are_refused_beside_the_document_and_applied_without_it() {
 
         let deletion = document("KubeletConfig", "$patch: delete");
         replace(world, "mounts", &format!("{mounts}---\n{deletion}"));
+        let lost = "machine.kubelet.defaultRuntimeSeccompProfileEnabled";
+        clock::minutes(2).await;
+        assert!(until(world, "mounts", "Refused").await.contains(lost));
+        allow(world, "mounts", "machine.kubelet");
         until(world, "mounts", "Applied").await;
         let config = world.machine(WORKERS[0]).config();
         assert!(config.contains("extraMounts") && config.contains("kubelet:v1.36.3"));

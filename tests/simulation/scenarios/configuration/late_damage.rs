@@ -41,7 +41,7 @@ pub(super) fn mirror(host: &str) -> String {
     )
 }
 
-async fn plans(world: &World, patch: &str, parts: &[&str]) {
+pub(super) async fn plans(world: &World, patch: &str, parts: &[&str]) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, patch).unwrap();
     let command = format!(

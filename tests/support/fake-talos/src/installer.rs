@@ -31,6 +31,8 @@ const LOG_LINES: usize = 1000;
 pub enum ImageFault {
     /// The registry does not have it.
     Missing,
+    /// The registry is still building it, and sends nothing.
+    Building,
     /// Its installer runs until the fault is cleared.
     InstallerHangs,
     /// Its installer fails before it writes anything.
@@ -298,6 +300,11 @@ impl Node {
             if is_unpublished || self.image_fault(image) == Some(ImageFault::Missing) {
                 return Err(Status::not_found(format!(
                     "error pulling image: {image}: not found"
+                )));
+            }
+            if self.image_fault(image) == Some(ImageFault::Building) {
+                return Err(Status::unknown(format!(
+                    "error pulling image: {image}: net/http: timeout awaiting response headers"
                 )));
             }
             if let Some(name) = self.unavailable_extension(image) {

@@ -65,10 +65,17 @@ pub(super) fn closes_peer_port(config: &str) -> bool {
     }
 }
 
-/// The error of a pull through a mirror without a fallback. The host `limited.example` has a rate limit.
+/// The error of a pull through a proxy, or through a mirror without a fallback. The host `limited.example` has a rate limit.
 pub(super) fn mirror_error(config: &str, image: &str) -> Option<&'static str> {
     let registry = image.split('/').next()?;
     documents(config).iter().find_map(|document| {
+        let variables = [&document["machine"]["env"], &document["variables"]];
+        if variables
+            .iter()
+            .any(|all| all["https_proxy"].to_string().contains(NOWHERE))
+        {
+            return Some("proxyconnect tcp: dial tcp: connect: connection refused");
+        }
         let mirror = if document["kind"] == "RegistryMirrorConfig" && document["name"] == registry {
             document
         } else {

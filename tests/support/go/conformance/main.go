@@ -14,6 +14,8 @@
 //	    is a node that takes this long to leave etcd: writes a talosconfig for it, prints its address
 //	talos-conformance configurations
 //	    prints what control planes and workers of several versions begin with
+//	talos-conformance effective
+//	    reads configurations, and prints the values that Talos' controllers get from each
 //	talos-conformance merge
 //	    reads configurations, patches and what Ichor made of them, and prints what is wrong with each
 //	talos-conformance patch
@@ -42,7 +44,7 @@ func main() {
 
 func run(args []string) error {
 	if len(args) == 0 {
-		return fmt.Errorf("usage: talos-conformance compatibility | config merge | descriptors | drive -talosconfig FILE -node ADDRESS | quiet -talosconfig FILE -for DURATION | configurations | validate | merge | patch")
+		return fmt.Errorf("usage: talos-conformance compatibility | config merge | descriptors | drive -talosconfig FILE -node ADDRESS | quiet -talosconfig FILE -for DURATION | configurations | effective | validate | merge | patch")
 	}
 
 	switch args[0] {
@@ -92,6 +94,8 @@ func run(args []string) error {
 		}
 
 		return print(all)
+	case "effective":
+		return effective()
 	case "validate":
 		return validate()
 	case "merge":

@@ -456,6 +456,7 @@ impl Cluster {
             against: None,
             priority: -100,
             prefix: None,
+            taken: &[],
             partial: false,
             layout: ichor_import::Layout::Stream,
         };

@@ -37,6 +37,7 @@ fn cpu_seconds(machines: usize) -> std::result::Result<f64, Box<dyn std::error::
         against: None,
         priority: -100,
         prefix: None,
+        taken: &[],
         partial: false,
         layout: ichor_import::Layout::Stream,
     };

@@ -9,10 +9,14 @@ use ichor_import::{Inventory, Manifests};
 use ichor_k8s::json::text;
 use ichor_text::shell::Command;
 use ichor_text::{count, printable};
+use ichor_yaml_edit::File;
 use serde_json::{Value, json};
 
 use super::{ImportArgs, list, to_yaml};
 use crate::actions::declare::{cluster_spec, machine_spec, namespace, object};
+use crate::commands::config::files::failure;
+use crate::git::items;
+use crate::git::local::documents::{Documents, load};
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
@@ -32,7 +36,15 @@ const RENOVATE: [(&str, &str); 2] = [
 pub struct Directory<'a> {
     path: &'a Path,
     namespace: &'a str,
+    /// The kustomization of an earlier import.
+    existing: Option<Documents>,
+    /// The names of the objects that the kustomization lists.
+    pub taken: Vec<String>,
+    /// The first line of each listed file, which names the source of imported patches.
+    comments: Vec<String>,
 }
+
+const KUSTOMIZATION: &str = "kustomization.yaml";
 
 impl<'a> Directory<'a> {
     /// The directory that `args` ask for, unless they would put credentials into it.
@@ -54,17 +66,95 @@ impl<'a> Directory<'a> {
             }
         }
         let namespace = namespace.unwrap_or(CLUSTERS_NAMESPACE);
-        Ok(Some(Self { path, namespace }))
+        let (file, mut taken, mut comments) = (path.join(KUSTOMIZATION), Vec::new(), Vec::new());
+        let existing = file.exists().then(|| load(&file)).transpose()?;
+        if existing
+            .as_ref()
+            .is_some_and(|found| found.objects.is_empty())
+        {
+            let what = format!("{} already exists, and has no apiVersion", file.display());
+            return Err(failure(
+                &what,
+                "Add apiVersion and kind to the file, or choose another directory.",
+            ));
+        }
+        let fields = existing
+            .iter()
+            .flat_map(|kustomization| &kustomization.objects);
+        for resource in fields.flat_map(|fields| items(&fields["resources"])) {
+            let file = path.join(text(resource, ""));
+            if let Some(listed) = file.is_file().then(|| load(&file)).transpose()? {
+                let names = listed.objects.iter().map(|o| text(o, "/metadata/name"));
+                taken.extend(names.map(str::to_owned));
+                comments.extend(listed.text.lines().next().map(str::to_owned));
+            }
+        }
+        Ok(Some(Self {
+            path,
+            namespace,
+            existing,
+            taken,
+            comments,
+        }))
+    }
+
+    /// Adds the new `files` to the resources of an existing kustomization.
+    pub fn list_in_kustomization(&self, files: &[(PathBuf, String)]) -> Result<(), Error> {
+        let Some(existing) = &self.existing else {
+            return Ok(());
+        };
+        let names = files
+            .iter()
+            .filter_map(|(file, _)| file.file_name()?.to_str());
+        let names = names.map(|name| json!(format!("patches/{name}")));
+        let edited = existing.objects.first().and_then(|old| {
+            let mut new = old.clone();
+            new["resources"] = items(&old["resources"])
+                .iter()
+                .cloned()
+                .chain(names)
+                .collect();
+            File::read(&existing.text)?.rewritten(0, old, &new, ichor_yaml_edit::manifest)
+        });
+        let file = self.path.join(KUSTOMIZATION);
+        let written = edited.ok_or_else(|| "its YAML cannot be edited".to_owned());
+        let written =
+            written.and_then(|text| std::fs::write(&file, text).map_err(|e| e.to_string()));
+        written.map_err(|cause| {
+            let what = format!(
+                "the patches were written, but {} is unchanged: {cause}",
+                file.display()
+            );
+            failure(&what, "Add the new files in patches/ to its resources.")
+        })
     }
 
     /// The files to create. Gives the Secrets the namespace that Kustomize gives all other objects.
     pub fn files(&self, manifests: &mut Manifests) -> Result<Vec<(PathBuf, String)>, Error> {
+        let fields = self
+            .existing
+            .as_ref()
+            .and_then(|found| found.objects.first());
+        let given = fields.and_then(|fields| fields["namespace"].as_str());
         for secret in &mut manifests.secrets {
-            secret["metadata"]["namespace"] = json!(self.namespace);
+            secret["metadata"]["namespace"] = json!(given.unwrap_or(self.namespace));
         }
-        let access = to_yaml(&namespace(self.namespace).objects)?;
-        let mut files = vec![("namespace.yaml".to_owned(), access)];
+        let mut files = Vec::new();
+        let inventory = manifests.inventory.take_if(|_| self.existing.is_some());
+        if inventory.is_some() && !self.taken.contains(&manifests.cluster) {
+            let what = format!(
+                "nothing was written: {} already exists, and does not list TalosCluster {}",
+                self.path.join(KUSTOMIZATION).display(),
+                manifests.cluster
+            );
+            return Err(failure(
+                &what,
+                "Choose another directory with --output-dir.",
+            ));
+        }
         if let Some(inventory) = &manifests.inventory {
+            let access = to_yaml(&namespace(self.namespace).objects)?;
+            files.push(("namespace.yaml".to_owned(), access));
             files.push((
                 "cluster.yaml".to_owned(),
                 cluster(&manifests.cluster, inventory)?,
@@ -83,18 +173,33 @@ impl<'a> Directory<'a> {
             let all = manifests.sources.iter().zip(&manifests.patches);
             let patches = all.filter(|(other, _)| *other == source);
             let patches: Vec<_> = patches.map(|(_, patch)| patch.clone()).collect();
-            let is_free = |name: &String| files.iter().all(|(other, _)| other != name);
+            let is_free = |name: &String| {
+                files.iter().all(|(other, _)| other != name)
+                    && !(self.existing.is_some() && self.path.join(name).exists())
+            };
             let mut names = stems(&patches).map(|stem| format!("patches/{stem}.yaml"));
             let name = names.find(is_free).unwrap_or_default();
-            let comment = format!("# Imported from {}\n", printable(source));
-            files.push((name, comment + &to_yaml(&patches)?));
+            let comment = format!("# Imported from {}", printable(source));
+            if self.comments.contains(&comment) {
+                let what = format!(
+                    "nothing was written: {} already has the patches from {source}",
+                    self.path.display()
+                );
+                return Err(failure(
+                    &what,
+                    "Edit those patches, or remove them before you import the file again.",
+                ));
+            }
+            files.push((name, format!("{comment}\n{}", to_yaml(&patches)?)));
         }
         let resources: Vec<_> = files.iter().map(|(name, _)| name).collect();
         let kustomization = json!({
             "apiVersion": "kustomize.config.k8s.io/v1beta1", "kind": "Kustomization",
             "namespace": self.namespace, "resources": resources,
         });
-        files.push(("kustomization.yaml".to_owned(), to_yaml(&[kustomization])?));
+        if self.existing.is_none() {
+            files.push((KUSTOMIZATION.to_owned(), to_yaml(&[kustomization])?));
+        }
         let placed = files
             .into_iter()
             .map(|(name, text)| (self.path.join(name), text));
@@ -109,35 +214,32 @@ impl<'a> Directory<'a> {
         secrets: Option<&Path>,
         io: &mut Io<'_>,
     ) -> Result<(), Error> {
-        let inventory = manifests.inventory.iter();
-        let gaps = inventory.clone().flat_map(|inventory| &inventory.gaps);
-        let mut gaps: Vec<_> = gaps.map(ToString::to_string).collect();
-        gaps.push("where to store etcd backups. Set spec.backup before you upgrade to a new minor version".to_owned());
-        list("Not known from the input:", &gaps, io);
-        let path = self.path.display();
-        io.note(&printable(&format!(
-            "Wrote TalosCluster {} in Observe mode, {} and {} to {path}.",
-            manifests.cluster,
-            count(
-                inventory
-                    .map(|inventory| inventory.machines.len())
-                    .sum::<usize>(),
-                "TalosMachine"
-            ),
-            count(manifests.patches.len(), "TalosConfigPatch"),
-        )));
+        let (path, mut gaps) = (self.path.display(), Vec::new());
+        let patches = count(manifests.patches.len(), "TalosConfigPatch");
         let mut commands = vec![
             ichor("check", &path),
             Command::new("kubectl apply").flag("-k", &path),
         ];
         commands
             .extend(secrets.map(|file| Command::new("kubectl apply").flag("-f", file.display())));
-        commands.extend([
-            ichor("init", &manifests.cluster)
-                .words("--observe --apply")
-                .namespace(self.namespace),
-            Command::new("kubectl ichor plan upgrade").namespace(self.namespace),
-        ]);
+        if let Some(inventory) = &manifests.inventory {
+            gaps.extend(inventory.gaps.iter().map(ToString::to_string));
+            gaps.push("where to store etcd backups. Set spec.backup before you upgrade to a new minor version".to_owned());
+            list("Not known from the input:", &gaps, io);
+            io.note(&printable(&format!(
+                "Wrote TalosCluster {} in Observe mode, {} and {patches} to {path}.",
+                manifests.cluster,
+                count(inventory.machines.len(), "TalosMachine"),
+            )));
+            commands.extend([
+                ichor("init", &manifests.cluster)
+                    .words("--observe --apply")
+                    .namespace(self.namespace),
+                Command::new("kubectl ichor plan upgrade").namespace(self.namespace),
+            ]);
+        } else {
+            io.note(&printable(&format!("Added {patches} to {path}.")));
+        }
         let heading = "Check that the machines have the names of their Nodes. Then apply or commit the directory:";
         list(heading, commands.iter().map(ToString::to_string), io);
         let Some(form) = io.output else {

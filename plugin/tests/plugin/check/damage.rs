@@ -1,0 +1,128 @@
+//! `check` passes nothing that it did not read, and keeps several clusters apart.
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+
+use super::{FILES, Repository, assert_prints, patch};
+
+fn with_kustomization() -> Repository {
+    let repository = Repository::new();
+    repository.write("kustomization.yaml", format!("resources: {FILES:?}\n"));
+    repository.commit();
+    repository
+}
+
+#[test]
+fn invalid_yaml_fails_with_its_line_even_beside_an_anchor_sign() {
+    let repository = with_kustomization();
+    for (damage, cause) in [
+        (" kind: x", "invalid YAML at line"),
+        ("kind: x", "a key is repeated"),
+    ] {
+        let text = repository.read("cluster.yaml");
+        repository.write("cluster.yaml", format!("# a && b *\n{text}{damage}\n"));
+        assert_prints(&repository.merge(), 1, &["demo/cluster.yaml", cause]);
+    }
+}
+
+#[test]
+fn a_number_in_another_spelling_hides_no_object() {
+    let repository = Repository::new();
+    for priority in ["010", "3.0"] {
+        let manifest = patch("p", "role: worker", "machine: {bogus: 1}");
+        repository.write("p.yaml", format!("{manifest}  priority: {priority}\n"));
+        assert_prints(&repository.merge(), 4, &["bogus"]);
+    }
+}
+
+#[test]
+fn two_clusters_with_the_same_machine_names_are_checked_separately() {
+    let repository = Repository::new();
+    for file in FILES {
+        let text = repository.read(file);
+        for cluster in ["home", "work"] {
+            let renamed = text.replace("name: demo", &format!("name: {cluster}"));
+            repository.write(&format!("{cluster}/{file}"), renamed);
+        }
+        std::fs::remove_file(repository.path(file)).unwrap();
+    }
+    repository.commit();
+    let together = repository.check("--from HEAD");
+    assert_prints(&together, 4, &["defined twice"]);
+    assert!(!together.out.contains("immutable"), "{together:?}");
+    let [home, work] = ["home", "work"].map(|name| repository.path(name).display().to_string());
+    let ran = super::run(&format!("{home} {work} --from HEAD"), None);
+    assert_prints(&ran, 0, &["changes none"]);
+    for cluster in ["home", "work"] {
+        repository.write(
+            &format!("{cluster}/kustomization.yaml"),
+            format!("resources: {FILES:?}\n"),
+        );
+    }
+    repository.commit();
+    assert_prints(&repository.merge(), 0, &["changes none"]);
+}
+
+#[test]
+fn an_unlisted_file_and_an_unknown_machine_are_named() {
+    let repository = with_kustomization();
+    repository.write(
+        "patches/new.yaml",
+        patch("p", "role: worker", "machine: {}"),
+    );
+    let installers = "\nspec:\n  upgrades: {installers: [{target: {machines: [cp-9]}, repository: example.com/installer}]}\n";
+    repository.edit("cluster.yaml", "\nspec:\n", installers);
+    let ran = repository.merge();
+    assert_prints(
+        &ran,
+        0,
+        &["patches/new.yaml", "not in resources", "names cp-9"],
+    );
+    assert!(!ran.out.contains("spec.upgrades.backup"), "{ran:?}");
+}
+
+/// Deletes, repeats or inserts characters at random. Kustomize is the reference.
+#[test]
+fn a_damaged_file_that_kustomize_refuses_never_passes() {
+    let repository = with_kustomization();
+    let seeds = if std::env::var_os("ICHOR_LONG").is_some() {
+        2000
+    } else {
+        25
+    };
+    let mut refused = 0;
+    for seed in 0..seeds {
+        let mut random = StdRng::seed_from_u64(seed);
+        let file = *[FILES[0], FILES[1], FILES[2], "kustomization.yaml"]
+            .choose(&mut random)
+            .unwrap();
+        let (original, mut text) = (repository.read(file), repository.read(file));
+        for _ in 0..random.random_range(1..4) {
+            let at = random.random_range(0..text.len());
+            let parts = [
+                "", " ", "\t", "\n", ":", ": ", "- ", "'", "\"", "*a", "&a ", "[", "}", "0",
+                "---\n",
+            ];
+            text.replace_range(
+                at..at + random.random_range(0..2),
+                parts.choose(&mut random).unwrap(),
+            );
+        }
+        repository.write(file, &text);
+        let mut kustomize =
+            std::process::Command::new(format!("{}/kubectl", ichor_git_hosts::kubectl()));
+        let built = kustomize
+            .arg("kustomize")
+            .arg(repository.path(""))
+            .output()
+            .unwrap();
+        if !built.status.success() {
+            refused += 1;
+            let ran = repository.check("");
+            assert_ne!(ran.code, 0, "seed {seed}: {}\n{text}", ran.out);
+        }
+        repository.write(file, original);
+    }
+    assert!(refused > seeds / 5);
+}
