@@ -37,6 +37,7 @@ pub use self::branch::{request_of, values_mark};
 pub use self::checkout::Checkout;
 pub use self::edit::Prepared;
 pub use self::error::{Cause, Error};
+pub(crate) use self::files::KUSTOMIZATIONS;
 pub use self::past::{Commit, Earlier, Past, UNDO};
 pub use self::publish::{Description, Outcome, Proposal, requests};
 pub use self::remote::Remote;

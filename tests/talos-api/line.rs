@@ -405,6 +405,7 @@ async fn invalid_talosconfig_reports_the_cause() {
     };
     let with = |key: &str, new: &str| good.replace(&line(&good, key), new);
 
+    assert!(TalosConfig::parse(&format!("{good}---\n"), now).is_ok());
     assert_eq!(
         TalosConfig::parse("", now).unwrap_err(),
         ConfigError::Missing

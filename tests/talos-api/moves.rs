@@ -25,16 +25,16 @@ machine:
     credentialProviderConfig: {kind: CredentialProviderConfig}
     extraArgs: {v: '2'}
     extraConfig: {maxPods: 200, serializeImagePulls: false}
-    nodeIP: {validSubnets: [192.0.2.0/24]}
+    nodeIP: {validSubnets: [192.0.2.0/24, 198.51.100.0/24]}
   network:
     kubespan: {enabled: true, mtu: 1400}
-    nameservers: [192.0.2.53]
+    nameservers: [192.0.2.53, 192.0.2.54]
     searchDomains: [example.com]
   nodeAnnotations: {a: b}
   nodeTaints: {a: 'b:NoSchedule'}
-  time: {servers: [time.example], bootTimeout: 1m0s}
+  time: {servers: [time.example, second.example], bootTimeout: 1m0s}
 cluster:
-  apiServer: {certSANs: [api.example], env: {A: b}, extraArgs: {v: '2'}, resources: {requests: {cpu: '1'}}}
+  apiServer: {certSANs: [api.example, old.example], env: {A: b}, extraArgs: {v: '2'}, resources: {requests: {cpu: '1'}}}
   controllerManager: {env: {A: b}, extraArgs: {v: '2'}}
   coreDNS: {image: 'dns.example/coredns:v1'}
   proxy: {mode: ipvs}
@@ -47,11 +47,11 @@ const DOCUMENTS: &str = "
 {kind: KubeTalosAPIAccessConfig, allowedRoles: ['os:reader'], allowedKubernetesNamespaces: [a]}
 {kind: KubeletConfig, clusterDNS: [10.96.0.53], extraArgs: {v: '2'}, config: {maxPods: 200, serializeImagePulls: false}}
 {kind: KubeCredentialProviderConfig, configuration: {kind: CredentialProviderConfig}}
-{kind: KubeNodeConfig, nodeIP: {validSubnets: [192.0.2.0/24]}, annotations: {a: b}, taints: {a: 'b:NoSchedule'}}
+{kind: KubeNodeConfig, nodeIP: {validSubnets: [192.0.2.0/24, 198.51.100.0/24]}, annotations: {a: b}, taints: {a: 'b:NoSchedule'}}
 {kind: KubeSpanConfig, enabled: true, mtu: 1400}
-{kind: ResolverConfig, nameservers: [{address: 192.0.2.53}], searchDomains: {domains: [example.com]}}
-{kind: TimeSyncConfig, ntp: {servers: [time.example]}, bootTimeout: 1m0s}
-{kind: KubeAPIServerConfig, certExtraSANs: [api.example], env: {A: b}, extraArgs: {v: '2'}, resources: {requests: {cpu: '1'}}}
+{kind: ResolverConfig, nameservers: [{address: 192.0.2.53}, {address: 192.0.2.54}], searchDomains: {domains: [example.com]}}
+{kind: TimeSyncConfig, ntp: {servers: [time.example, second.example]}, bootTimeout: 1m0s}
+{kind: KubeAPIServerConfig, certExtraSANs: [api.example, old.example], env: {A: b}, extraArgs: {v: '2'}, resources: {requests: {cpu: '1'}}}
 {kind: KubeControllerManagerConfig, env: {A: b}, extraArgs: {v: '2'}}
 {kind: KubeCoreDNSConfig, image: 'dns.example/coredns:v1'}
 {kind: KubeProxyConfig, mode: ipvs}
@@ -160,15 +160,27 @@ fn select(config: &str, (fields, kinds): (&str, &str), deletes: bool) -> Vec<Val
     all
 }
 
-/// Each variant of `value` that lacks one member. Plugins' configurations are written as a whole.
+/// Each variant of `value` that lacks one member, or the last item of a list.
 fn omissions(value: &Value) -> Vec<(String, Value)> {
     let mut all = Vec::new();
     let members = value.as_object().into_iter().flatten();
     for (key, member) in
         members.filter(|(key, _)| !["apiVersion", "kind", "name", "type"].contains(&key.as_str()))
     {
-        let is_plugin = value["kind"] == "KubeAdmissionControlConfig";
-        let nested = omissions(member).into_iter().filter(|_| !is_plugin);
+        let mut nested = omissions(member);
+        match member.as_array().map(Vec::as_slice) {
+            Some([first @ .., _]) if !first.is_empty() => {
+                nested.push(("last".to_owned(), json!(first)))
+            }
+            Some([plugin]) if key == "admissionControl" => {
+                nested.extend(
+                    omissions(plugin)
+                        .into_iter()
+                        .map(|(path, rest)| (path, json!([rest]))),
+                );
+            }
+            _ => {}
+        }
         for (path, rest) in nested {
             let mut changed = value.clone();
             changed[key] = rest;
@@ -324,4 +336,23 @@ async fn the_examples_lose_nothing() {
             [""; 0]
         );
     }
+}
+
+#[tokio::test]
+async fn the_example_is_held_for_an_exemption_and_for_oidc_until_it_repeats_them() {
+    let generated: BTreeMap<String, Vec<String>> = conformance(&["configurations"]).await;
+    let additions = "cluster: {apiServer: {extraArgs: {oidc-client-id: a}, admissionControl: [{name: PodSecurity, configuration: {exemptions: {namespaces: [storage]}}}]}}";
+    let (config, _) = apply(&generated["controlplane"][1], additions);
+    let example = documents(include_str!("../../deploy/examples/moves/api-server.yaml")).unwrap();
+    let example = example[0].1["spec"]["patch"].as_str().unwrap();
+    let (_, held) = apply(&config, example);
+    for part in ["PodSecurity.exemptions.namespaces", "oidc-client-id", "jwt"] {
+        assert!(held.contains(part), "{held}");
+    }
+    let whole = example.replace("[kube-system]", "[kube-system, storage]");
+    let whole = whole.replace(
+        "  anonymous:",
+        "  jwt: [{issuer: {url: 'https://id.example'}}]\n  anonymous:",
+    );
+    assert_eq!(apply(&config, &whole).1, "");
 }

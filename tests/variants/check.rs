@@ -9,6 +9,9 @@ use ichor_bed::assets::workspace_root;
 use ichor_bed::bed::BedOptions;
 use ichor_bed::shared::SharedBed;
 use ichor_test_env::TestEnv;
+use ichor_test_inputs::damage::damaged;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
 const KEY: &str = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
@@ -19,20 +22,25 @@ static BED: SharedBed = SharedBed::own(|| BedOptions {
     ..ichor_test_env::options()
 });
 
-/// The objects of the Argo CD example, with names that the bed does not use, and the rarer fields.
-fn example() -> Vec<Value> {
+/// The files of the Argo CD example, with names that the bed does not use.
+fn example_files() -> [String; 3] {
     let read = |file| {
         std::fs::read_to_string(
             workspace_root().join(format!("deploy/examples/argocd/talos/demo/{file}.yaml")),
         )
     };
-    let text = ["cluster", "machines", "patches"]
-        .map(|file| read(file).unwrap())
-        .join("---\n");
-    let text = text
-        .replace("PUBLIC_KEY", KEY)
-        .replace("name: demo", "name: other")
-        .replace("name: cp-", "name: other-");
+    ["cluster", "machines", "patches"].map(|file| {
+        read(file)
+            .unwrap()
+            .replace("PUBLIC_KEY", KEY)
+            .replace("name: demo", "name: other")
+            .replace("name: cp-", "name: other-")
+    })
+}
+
+/// The objects of that example, with the rarer fields.
+fn example() -> Vec<Value> {
+    let text = example_files().join("---\n");
     let mut all: Vec<Value> = serde_saphyr::from_multiple(&text).unwrap();
     let selector = json!({"selector": {"matchLabels": {"a": "b"}, "matchExpressions": [{"key": "c", "operator": "In", "values": ["d"]}]}});
     all[0]["spec"]["upgrades"] = json!({"via": {"talos": ["v1.14.0"]}, "installers": [{"target": selector, "repository": "example.com/installer"}]});
@@ -134,7 +142,7 @@ fn write(file: &Path, objects: &[Value]) {
 }
 
 /// Applies `object` as Flux does, and returns the refusal.
-async fn apply(env: &TestEnv, object: &Value, dry_run: &str) -> Option<String> {
+async fn apply(env: &TestEnv, object: &impl ToString, dry_run: &str) -> Option<String> {
     let account = "--as=system:serviceaccount:flux-system:kustomize-controller";
     let args = [
         "apply",
@@ -200,5 +208,60 @@ fn check_agrees_with_the_api_server_and_the_webhook() {
         println!("proof: {} accepted and {} refused manifests, {} disagreements", counts[0], counts[1], disagreements.len());
         assert!(disagreements.is_empty(), "{}", disagreements.join("\n"));
         assert!(counts.iter().all(|count| *count > 100), "{counts:?}");
+    });
+}
+
+static UNCHANGED: SharedBed = SharedBed::own(|| BedOptions {
+    control_planes: 1,
+    workers: 0,
+    ..ichor_test_env::options()
+});
+
+#[test]
+fn check_passes_no_damaged_file_that_kustomize_or_the_api_server_refuses() {
+    UNCHANGED.run(async |bed| {
+        let (env, folder) = (
+            &TestEnv::unrestored(bed).await,
+            tempfile::tempdir().unwrap(),
+        );
+        let directory = folder.path().to_str().unwrap();
+        let names = [
+            "cluster.yaml",
+            "machines.yaml",
+            "patches.yaml",
+            "kustomization.yaml",
+        ];
+        let listing = "resources:\n- cluster.yaml\n- machines.yaml\n- patches.yaml\n".to_owned();
+        let files: Vec<_> = names
+            .into_iter()
+            .zip(example_files().into_iter().chain([listing]))
+            .collect();
+        let (mut passed, mut counts) = (Vec::new(), [0; 3]);
+        for seed in 0..400 {
+            let mut random = StdRng::seed_from_u64(seed);
+            // Most damage to the short kustomization has the same result.
+            let changed = [0, 1, 2, 0, 1, 2, 0, 3][usize::try_from(seed % 8).unwrap()];
+            for (name, text) in &files {
+                std::fs::write(folder.path().join(name), text).unwrap();
+            }
+            let text = damaged(&files[changed].1, &mut random);
+            std::fs::write(folder.path().join(names[changed]), &text).unwrap();
+            let (kustomize, check) = (["kustomize", directory], ["ichor", "check", directory]);
+            let (built, checked) = tokio::join!(env.kubectl(&kustomize), env.kubectl(&check));
+            let refusal = match built.code {
+                0 if built.stdout.is_empty() => None,
+                0 => apply(env, &built.stdout, "--dry-run=server").await,
+                _ => Some(built.stderr),
+            };
+            counts[usize::from(refusal.is_some()) + usize::from(built.code != 0)] += 1;
+            if let Some(refusal) = refusal.filter(|_| checked.code == 0) {
+                passed.push(format!("seed {seed}: {refusal}\n{}", checked.stdout));
+            }
+        }
+        println!(
+            "proof: accepted, refused by the API server, and refused by Kustomize: {counts:?}"
+        );
+        assert!(passed.is_empty(), "{}", passed.join("\n"));
+        assert!(counts.iter().all(|count| *count > 20), "{counts:?}");
     });
 }

@@ -2,7 +2,7 @@
 //! leader can hand its locks over after they have stopped.
 
 use ichor_api::TalosMachine;
-use ichor_machine_config::repair;
+use ichor_machine_config::{boot, repair};
 
 use crate::engine::lock::LockState;
 use crate::engine::orphans::ended_sender;
@@ -14,6 +14,7 @@ use crate::rollout::works_on;
 use crate::runtime::context::Context;
 use crate::runtime::key::{Key, lock_of};
 use crate::runtime::table::Table;
+use crate::runtime::time::stamp;
 use crate::upgrade::UpgradeStages;
 
 #[derive(Clone)]
@@ -40,7 +41,8 @@ impl Holders {
             .collect()
     }
 
-    /// The operation that holds the lock, if `machine` may need a patch to recover from its reboot.
+    /// The operation that holds the lock, if `machine` may need a patch to recover from its reboot,
+    /// or has staged the value from which another machine does not recover.
     pub(super) fn lender(
         &self,
         ctx: &Context,
@@ -48,10 +50,19 @@ impl Holders {
         machine: &TalosMachine,
     ) -> Option<Lender> {
         let awaits_services = machine.status.as_ref()?.boot_wait.is_some();
-        if !(awaits_services || repair::fault(machine).is_some() || is_in_progress(machine)) {
+        let holder = ctx.locks.live(&lock_of(machine))?;
+        let unstages = machine.waits_for_boot() && {
+            let all = ctx.watched_of(&key.namespace, &key.cluster);
+            boot::must_unstage(
+                machine,
+                &all.iter().map(AsRef::as_ref).collect::<Vec<_>>(),
+                &stamp(),
+            )
+        };
+        let needs_repair = awaits_services || repair::fault(machine).is_some();
+        if !(unstages || needs_repair || is_in_progress(machine)) {
             return None;
         }
-        let holder = ctx.locks.live(&lock_of(machine))?;
         let operations = ctx.watched_operations(&key.namespace, &key.cluster);
         let operation = operations
             .iter()
@@ -60,7 +71,7 @@ impl Holders {
             .entry(&key.name)
             .and_then(|entry| entry.boot_id.clone());
         let awaits_machine = works_on(operation, &key.name);
-        (left_boot.is_some() || (awaits_services && awaits_machine)).then(|| Lender {
+        (unstages || left_boot.is_some() || (awaits_services && awaits_machine)).then(|| Lender {
             pool: self.operations.get(&holder.uid).pool.clone(),
             left_boot,
             awaits_machine,

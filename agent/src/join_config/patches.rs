@@ -4,9 +4,11 @@
 //! another machine already runs it, or if it is the machine's own network, without which it may be
 //! unable to join. The configuration procedure applies the rest after the join.
 
+use ichor_api::config_record::HeldReason;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
+use ichor_machine_config::network::identity;
 use ichor_machine_config::{
     Class, Entry, ParsedPatch, Wanted, boot, due, forms, guarded_paths, inherit, is_held, is_of,
     merge_all, on_record, risk, wanted,
@@ -166,6 +168,17 @@ pub(super) async fn add(
         ..ichor_machine_config::Context::new(&own, &blank)
     };
     let mut plan = merge_all(&context, &[], &values, &text)?;
+    // Without that part of its network settings, the machine could be unreachable.
+    let mut guarded = plan
+        .held
+        .iter()
+        .filter(|change| change.reason == HeldReason::Guarded);
+    if let Some(shared) = guarded.find(|change| identity::is_part(&change.map)) {
+        return Err(Error::SharedIdentity(
+            shared.patch.clone(),
+            shared.message.clone(),
+        ));
+    }
     for own in &mut plan.entries {
         let entry = Entry::of(own);
         if unproven.contains(&entry) {
@@ -228,7 +241,7 @@ async fn inherit_all<'p, F: Future<Output = Result<String, Error>>>(
 /// the others: with the default CNI, a control plane would install Flannel beside their network.
 fn unguarded(said: &ParsedPatch) -> ParsedPatch {
     let mut patch = said.patch.clone();
-    patch.spec.allow = guarded_paths().map(str::to_owned).collect();
+    patch.spec.allow.extend(guarded_paths().map(str::to_owned));
     ParsedPatch {
         patch,
         entries: said.entries.clone(),

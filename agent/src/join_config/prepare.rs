@@ -58,6 +58,8 @@ pub(crate) enum Error {
         "TalosConfigPatch {0} targets the machine, and may set its disk layout or encryption, but is unusable: {1}. Correct or delete that patch"
     )]
     UnusablePatch(String, String),
+    #[error("TalosConfigPatch {0} cannot be applied to the machine: {1}")]
+    SharedIdentity(String, String),
     #[error(transparent)]
     Read(#[from] ichor_k8s::reader::ReadError),
     #[error("cannot add the machine's patches to the join configuration: {0}")]

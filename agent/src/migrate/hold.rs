@@ -9,6 +9,7 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_fleet::queue::reported_reason;
 use ichor_fleet::requests::{is_for_configuration, obeys_schedule};
 use ichor_machine_config::ParsedPatch;
+use ichor_machine_config::boot::must_unstage;
 use ichor_machine_config::patch_text::PatchError;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
@@ -92,6 +93,7 @@ fn waiting(
     for operation in old.filter(|o| has_waiting_machine(o)) {
         hold(HeldWorkKind::Operation, operation.name_any());
     }
+    let members = Vec::from_iter(machines);
     for machine in machines.iter().filter(|m| m.has_finalizer()) {
         let status = machine.status.as_ref();
         if is_removed(cluster, machine) {
@@ -104,6 +106,8 @@ fn waiting(
             if has_old_rules && !machine.is(JOINING) {
                 hold(HeldWorkKind::Join, machine.name_any());
             }
+        } else if must_unstage(machine, &members, &time::stamp()) {
+            hold(HeldWorkKind::Configuration, machine.name_any());
         } else if awaits_configuration(cluster, machine) {
             let boot = status.and_then(|s| s.boot_wait.as_ref());
             if has_old_automation || boot.is_some_and(|boot| is_old(Some(boot.rules_version))) {

@@ -107,7 +107,7 @@ async fn inactivity(
 /// Whether b68d1e0 may have read the patch differently.
 async fn has_other_meaning(ctx: &Context, patch: &TalosConfigPatch) -> Result<bool, PassError> {
     let text = match ctx.credentials.patch(patch).await {
-        Ok(text) => text,
+        Ok((text, _)) => text,
         Err(CredentialsError::Missing(_)) => return Ok(true),
         Err(error) => return Err(Unsupported::Secret(error).into()),
     };

@@ -77,8 +77,12 @@ pub async fn probe(talos: &TalosClient, repository: &str, timeout: Duration) -> 
             // The name of the repository must not be mistaken for a cause.
             Err(CallError::Refused { message, .. }) => classify(message.rsplit(TAG).next()?),
             Err(CallError::Unreachable(_)) => {
-                talos.version().await.ok()?;
-                Response::Failed(Failure::Timeout)
+                // Talos 1.13 retries after a rate limit too, and only its log has that cause.
+                let log = talos.installer_log().await.ok()?;
+                match log.last_mention(&image) {
+                    Some(line) if line.contains("429 Too Many Requests") => Response::Inconclusive,
+                    _ => Response::Failed(Failure::Timeout),
+                }
             }
             Err(_) => Response::Inconclusive,
         },

@@ -30,7 +30,7 @@ use crate::error::PassError;
 use crate::procedures::configure::{lacks, reverted, titles};
 use crate::runtime::context::Context;
 use crate::runtime::key::lock_of;
-use crate::runtime::time::elapsed;
+use crate::runtime::time::{elapsed, stamp};
 use crate::runtime::timers::Timers;
 use crate::status::activity::operations;
 use crate::status::write;
@@ -97,6 +97,7 @@ fn await_staging(
         );
     }
     let mut reboots = Reboots::of([operation], false);
+    reboots.now = Some(stamp());
     reboots.upgrade_due = operation.upgrade_request().is_some()
         || (subject.cluster.is_some_and(TalosCluster::upgrade_is_due) && !awaits_undo(machine));
     let has_downtime = subject.operation.is_automatic()
@@ -208,7 +209,7 @@ fn awaited<'m>(
             };
             Some((canary, message))
         }
-        Some(Hold::SoleControlPlane | Hold::NoRedundancy | Hold::Upgrade | Hold::RebootsFirst(_)) => None,
+        Some(_) => None,
     })
 }
 
@@ -320,8 +321,12 @@ pub async fn reboot_pending(
     // Without a canary ahead of it, a machine would reboot again and again without the change.
     waiting.retain(|m| {
         let may_reboot = cluster.rollout().allow_downtime || !boot::is_sole_control_plane(m, &all);
+        // A reboot would only pass on to pods the settings with which Talos itself cannot pull.
+        let has_pulled = m
+            .recovery()
+            .is_none_or(|record| record.registries.is_empty());
         is_staged(m)
-            || (m.awaiting_boot().is_some() && may_reboot)
+            || (m.awaiting_boot().is_some() && may_reboot && (has_pulled || awaits_undo(m)))
             || ((roles.contains(&m.spec.role) || may_go_down(m))
                 && reported_reason(m) == Some(Reason::RebootPending))
     });

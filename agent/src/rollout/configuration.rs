@@ -1,6 +1,6 @@
 //! Queues machines for configuration. The queue reads only caches, so waiting machines cost no reads.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use ichor_api::conditions::{CONFIG_APPLIED, CONFIG_BLOCKED, ConfigurationReason, READY};
@@ -23,7 +23,7 @@ use crate::error::PassError;
 use crate::procedures::configure::{self, Lender, is_in_progress, is_resumed, lacks, report};
 use crate::runtime::context::Context;
 use crate::runtime::key::{Key, lock_of};
-use crate::runtime::table::Table;
+use crate::runtime::table::{Table, locked};
 use crate::runtime::waiters::{Priority, Ticket};
 use crate::safeguards::mode;
 use crate::status::overwrite::overwritten;
@@ -48,7 +48,11 @@ enum Due {
 
 /// The patches, and the version of a machine, with which its record last matched its patches.
 #[derive(Default)]
-struct LastMatch(Mutex<(Weak<Vec<ParsedPatch>>, Option<String>)>);
+struct LastMatch {
+    inputs: Mutex<(Weak<Vec<ParsedPatch>>, Option<String>)>,
+    /// The [`drift_period`] in which the procedure last ran for the machine.
+    period: Mutex<Option<u128>>,
+}
 
 /// The in-memory state of all machines' configuration.
 pub struct State {
@@ -105,6 +109,7 @@ pub async fn run(
     }
     match due {
         Due::Now => {
+            *locked(&state.matches.get(&key.uid).period) = Some(drift_period(ctx, machine));
             return configure::run(
                 ctx,
                 &state.machines,
@@ -188,7 +193,7 @@ fn is_due(ctx: &Context, matches: &Table<LastMatch>, machine: &TalosMachine) -> 
     if !changes.is_empty() && observed.is_some() {
         // Nothing queues. Each machine compares itself with its patches, which may go on for months.
         let is_reported = reported_reason(machine) == Some(ConfigurationReason::ObserveMode);
-        return if is_reported && !is_its_turn(ctx, machine) {
+        return if is_reported && !is_its_turn(ctx, matches, machine) {
             Due::No
         } else {
             Due::Now
@@ -213,7 +218,7 @@ fn is_due(ctx: &Context, matches: &Table<LastMatch>, machine: &TalosMachine) -> 
         || machine.waits_for_boot()
         || boot::rejected_by(&patches, machine, &others).is_some()
         || (!(recorded.is_empty() && ichor_machine_config::remembered(machine).is_empty())
-            && is_its_turn(ctx, machine));
+            && is_its_turn(ctx, matches, machine));
     if is_due { Due::Now } else { Due::No }
 }
 
@@ -232,7 +237,7 @@ fn pending_changes(
         && all.iter().all(|other| other.boot_failure().is_none())
     {
         let state = matches.get(machine.metadata.uid.as_deref().unwrap_or_default());
-        let mut last = state.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = locked(&state.inputs);
         let now = (
             Arc::downgrade(patches),
             machine.metadata.resource_version.clone(),
@@ -297,8 +302,15 @@ pub(crate) fn has_pending_work(
             || overwritten(machine).is_some())
 }
 
-/// Every tenth reconcile of a machine also checks for drift.
-fn is_its_turn(ctx: &Context, machine: &TalosMachine) -> bool {
+/// Whether the machine's check for drift is due. A late reconcile makes up for a missed check.
+fn is_its_turn(ctx: &Context, matches: &Table<LastMatch>, machine: &TalosMachine) -> bool {
+    let state = matches.get(machine.metadata.uid.as_deref().unwrap_or_default());
+    let period = drift_period(ctx, machine);
+    *locked(&state.period).get_or_insert(period) != period
+}
+
+/// Counts periods of ten reconciles. The periods of different machines begin at different times.
+fn drift_period(ctx: &Context, machine: &TalosMachine) -> u128 {
     use std::hash::{DefaultHasher, Hash, Hasher};
     let mut hasher = DefaultHasher::new();
     machine.metadata.uid.hash(&mut hasher);
@@ -308,7 +320,7 @@ fn is_its_turn(ctx: &Context, machine: &TalosMachine) -> bool {
         ctx.settings.observe_worker
     };
     let looks = ctx.clock.now().as_millis() / every.as_millis().max(1);
-    looks % 10 == u128::from(hasher.finish() % 10)
+    (looks + 10 - u128::from(hasher.finish() % 10)) / 10
 }
 
 #[cfg(test)]

@@ -183,14 +183,17 @@ impl Credentials {
         self.read(namespace, &secret.name, purpose, &keys).await
     }
 
-    /// The text of `patch`, from its spec or its Secret. It is not cached.
-    pub async fn patch(&self, patch: &TalosConfigPatch) -> Result<String, CredentialsError> {
+    /// The text of `patch`, from its spec or its Secret, and the Secret's version. It is not cached.
+    pub async fn patch(
+        &self,
+        patch: &TalosConfigPatch,
+    ) -> Result<(String, Option<String>), CredentialsError> {
         let Some(source) = &patch.spec.patch_from else {
-            return Ok(patch.spec.patch.clone());
+            return Ok((patch.spec.patch.clone(), None));
         };
         let namespace = patch.metadata.namespace.as_deref().unwrap_or_default();
         let from = &source.secret_key_ref;
-        self.read(namespace, &from.name, Purpose::Configuration, &[&from.key])
+        self.read_versioned(namespace, &from.name, Purpose::Configuration, &[&from.key])
             .await
     }
 
@@ -216,6 +219,16 @@ impl Credentials {
         purpose: Purpose,
         keys: &[&str],
     ) -> Result<String, CredentialsError> {
+        Ok(self.read_versioned(namespace, name, purpose, keys).await?.0)
+    }
+
+    async fn read_versioned(
+        &self,
+        namespace: &str,
+        name: &str,
+        purpose: Purpose,
+        keys: &[&str],
+    ) -> Result<(String, Option<String>), CredentialsError> {
         let get = || self.reader.get::<Secret>(namespace, name);
         let mut result = get().await;
         // One API server that restarts or hangs says nothing about the credentials.
@@ -252,10 +265,11 @@ impl Credentials {
                 ichor_text::printable(&keys.join(" or "))
             ))
         })?;
-        ichor_text::decode(&bytes.0).ok_or_else(|| {
+        let text = ichor_text::decode(&bytes.0).ok_or_else(|| {
             CredentialsError::Missing(format!(
                 "the value in Secret {namespace}/{name} is not valid UTF-8 or UTF-16"
             ))
-        })
+        })?;
+        Ok((text, secret.metadata.resource_version))
     }
 }

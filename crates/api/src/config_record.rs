@@ -59,8 +59,20 @@ pub struct AwaitingBoot {
     /// The boot in which the changes were applied.
     #[serde(rename = "bootID")]
     pub boot_id: String,
-    /// The names of the changed entries.
-    pub entries: Vec<String>,
+    /// The changed entries.
+    pub entries: Vec<LoadedValue>,
+}
+
+/// An entry of which containerd still has an earlier value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LoadedValue {
+    /// The field path or document kind.
+    pub map: String,
+    /// The key or document name.
+    pub key: String,
+    /// A keyed digest of that value, if the value is known. A return to the value needs no reboot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
 }
 
 /// An adopted value that stays on the machine although its patch no longer manages it.

@@ -50,18 +50,14 @@ impl<'a> Group<'a> {
         age.unwrap_or_default()
     }
 
-    /// The value that the next boot of `machine` activates, if it may have damaged one of `others`.
+    /// A value that waits for a boot of `machine`, if the value may have damaged one of `others`.
     pub fn staged_damage<'m>(
         &self,
         machine: &'m TalosMachine,
         others: &[&'m TalosMachine],
     ) -> Option<StagedDamage<'m>> {
-        staged_damage(machine, others.iter().copied(), |other| {
-            let ready = other.condition(READY).filter(|_| !other.is(READY));
-            self.age(ready.map(|own| &own.last_transition_time))
-                .as_secs()
-                >= 10 * 60
-        })
+        let now = self.etcd().and_then(|etcd| etcd.observed_at.as_ref());
+        staged_damage(machine, others, now)
     }
 
     /// The status of the TalosCluster.

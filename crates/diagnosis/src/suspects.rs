@@ -9,7 +9,6 @@ use ichor_api::machine::EntryState;
 use ichor_api::recovery::Recovery;
 use ichor_machine_config::network::registries;
 use ichor_machine_config::{on_record, title};
-use ichor_rollout::stored::map_of;
 
 use crate::age::seconds_between;
 use crate::{Group, findings};
@@ -79,11 +78,10 @@ pub(crate) fn suspected(machine: &TalosMachine) -> Option<Recovery> {
         (record.talos_target, record.kubernetes_target) =
             (lost.talos_target, lost.kubernetes_target);
         record.entries = lost.suspected_entries.into_keys().collect();
-    } else if record.losses.len() == record.registries.iter().filter(|probe| probe.lost).count() {
-        // The registries responded just before their settings changed.
-        record
-            .entries
-            .retain(|title| registries::is_part(map_of(title)));
+    } else {
+        let mut entries = std::mem::take(&mut record.entries);
+        entries.retain(|title| registries::can_explain(&record, title));
+        record.entries = entries;
     }
     Some(record)
 }

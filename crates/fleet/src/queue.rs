@@ -8,6 +8,7 @@ use ichor_api::conditions::{
 };
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_machine_config::disruption::has_same_value;
+use ichor_machine_config::network::registries::can_explain;
 use ichor_machine_config::{
     Change, Effect, Entry, ParsedPatch, RecordIndex, is_newer, is_of, on_record, repair, risk,
     wanted,
@@ -138,8 +139,9 @@ fn lacks(machine: &TalosMachine, entry: &Entry) -> bool {
 fn edits(machine: &TalosMachine, damaged: &TalosMachine, changes: &[Change]) -> Vec<Edit> {
     let edits = changes.iter().filter_map(|(entry, _)| {
         let effect = risk(&entry.map, &entry.key, None).class.effect();
+        let is_suspect = can_explain(damaged.damage()?, &entry.title());
         // Staging has separate canaries, and does not delay other changes.
-        (effect != Effect::AtBoot).then(|| Edit {
+        (is_suspect && effect != Effect::AtBoot).then(|| Edit {
             title: entry.title(),
             is_gated: effect != Effect::Live,
             has_same_value: has_same_value(machine, damaged, entry),

@@ -6,8 +6,6 @@ use std::path::Path;
 use std::process::Stdio;
 
 use ichor_api::config_patch::PATCH_LIMIT;
-use ichor_machine_config::patch_text::PatchError;
-use ichor_machine_config::patch_text::limits::Limit;
 use ichor_text::decode;
 use ichor_text::shell::Command;
 
@@ -31,7 +29,7 @@ impl Text {
     pub fn within(bytes: &[u8], limit: u64) -> Result<Self, Problem> {
         if bytes.len() as u64 >= limit {
             return Err(if limit == MAX_BYTES {
-                PatchError::Exceeds(Limit::Size).into()
+                Problem::LargeFile
             } else {
                 Problem::LargeInput(limit >> 20)
             });
@@ -97,9 +95,6 @@ mod tests {
     #[test]
     fn endless_input_is_refused() {
         let result = read(Path::new("/dev/zero"), &Env::default());
-        assert!(matches!(
-            result,
-            Err(Problem::Patch(PatchError::Exceeds(Limit::Size)))
-        ));
+        assert!(matches!(result, Err(Problem::LargeFile)));
     }
 }

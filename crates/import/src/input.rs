@@ -88,8 +88,11 @@ fn read_file(
         files::read(path, project.env)
     };
     let text = text.map_err(in_file(path))?;
-    limits::check(&text.content)
-        .map_err(|limit| in_file(path)(PatchError::Exceeds(limit).into()))?;
+    let within = limits::check(&text.content).map_err(|limit| match limit {
+        limits::Limit::Size => Problem::LargeFile,
+        other => PatchError::Exceeds(other).into(),
+    });
+    within.map_err(in_file(path))?;
     let documents = placeholders::parse(&text.content).map_err(in_file(path))?;
     let first = documents.first().cloned().unwrap_or(Node::Null);
     if rendered::is_resource(&first) {

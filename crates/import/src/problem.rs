@@ -58,8 +58,15 @@ pub enum Problem {
         "this release of Ichor does not know {0} or one of its fields, so only the base can keep it, but the machines of this role do not all have the same value. Remove the setting from a copy of the input, import the copy, and add the setting to the base of each machine (MACHINE.yaml)"
     )]
     UnknownSetting(String),
-    #[error("the file sets {0}, which several machines would get. Name its machine: FILE=MACHINE")]
+    #[error(
+        "the file sets {0}, which several machines would get. Name its machine, as in FILE=MACHINE. If machines must share the value, write that patch yourself, with sharedIdentity in spec.allow"
+    )]
     Shared(&'static str),
+    #[error(
+        "the file exceeds the size limit of {} bytes. Split a patch into several files, and move the inline patches of other files to patch files",
+        ichor_api::config_patch::PATCH_LIMIT
+    )]
+    LargeFile,
     #[error("unknown field")]
     UnknownField,
     #[error("{0}. Rewrite the operation as a strategic merge patch")]

@@ -22,7 +22,7 @@ pub use self::canary::{
     Gated, Hold, Reboots, gate, hold, is_only_pending, is_ready, is_recovering_from,
     is_sole_control_plane, reboot_command,
 };
-pub use self::damage::{StagedDamage, staged_damage};
+pub use self::damage::{StagedDamage, must_unstage, staged_damage};
 use crate::config::Config;
 use crate::record::codec::KeyError;
 use crate::record::migrate::migrate;

@@ -63,16 +63,31 @@ pub(crate) fn coerce(entry: &Entry, value: Value) -> Value {
     }
 }
 
+/// Removes the items that are no hosts from a list of certificate names, and says which they were.
+pub(crate) fn remove_invalid_names(entry: &Entry, value: &mut Value) -> Option<String> {
+    let is_host = |item: &Value| {
+        let is_valid = |c: char| c.is_ascii_alphanumeric() || "-_.:*".contains(c);
+        item.as_str().is_some_and(|host| host.chars().all(is_valid))
+    };
+    let items = value
+        .as_array_mut()
+        .filter(|_| entry.map.ends_with("certSANs"))?;
+    let invalid = (1..).zip(items.iter()).filter(|(_, item)| !is_host(item));
+    let numbers: Vec<_> = invalid
+        .map(|(number, _)| format!("item {number}"))
+        .collect();
+    items.retain(is_host);
+    numbers.first()?;
+    Some(format!(
+        "items must be IP addresses or host names, unlike {}",
+        ichor_text::abridged(&numbers, 5)
+    ))
+}
+
 /// What is wrong with setting `entry` to `value`.
 pub(crate) fn problem(entry: &Entry, value: &Value) -> Option<String> {
     const INVALID: &str = "the key or value is not valid for a Kubernetes label or annotation";
     let (key, text) = (entry.key.as_str(), value.as_str().unwrap_or_default());
-    let is_host = |item: &Value| {
-        item.as_str().is_some_and(|host| {
-            host.chars()
-                .all(|c| c.is_ascii_alphanumeric() || "-_.:*".contains(c))
-        })
-    };
     let problem = match entry.map.as_str() {
         "machine.nodeLabels" if !is_name(key) || !(text.is_empty() || is_word(text)) => INVALID,
         "machine.nodeAnnotations" if !is_name(key) => INVALID,
@@ -90,12 +105,6 @@ pub(crate) fn problem(entry: &Entry, value: &Value) -> Option<String> {
             return values
                 .iter()
                 .find_map(|value| etcd_arguments::refusal(key, value.as_str()?));
-        }
-        map if map.ends_with("certSANs") => {
-            let number = value.as_array()?.iter().position(|item| !is_host(item))? + 1;
-            return Some(format!(
-                "items must be IP addresses or host names, unlike item {number}"
-            ));
         }
         _ => match takes(entry)? {
             Takes::Switch if !value.is_boolean() => "must be true or false",

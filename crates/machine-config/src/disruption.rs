@@ -25,6 +25,14 @@ pub fn restarts_api_server(map: &str) -> bool {
     covers(table::API_SERVER, map) && risk(map, "", None).restarts
 }
 
+/// Names what restarts for a change of the field or document `map`, if such a change restarts anything.
+pub fn restarted(map: &str) -> &'static str {
+    let named = table::RESTARTED
+        .iter()
+        .find(|(_, paths)| covers(paths, map));
+    named.map_or("a service", |(name, _)| name)
+}
+
 /// Whether a change of the entry `key` in `map` can affect the machine's network.
 pub fn affects_network(map: &str, key: &str) -> bool {
     matches!(

@@ -456,6 +456,13 @@ impl Reader {
         {
             return self.refused.push(PatchError::at(&entry.title(), &problem));
         }
+        // A partial import keeps the valid names.
+        if let Some(problem) = checks::remove_invalid_names(&entry, &mut value) {
+            self.refused.push(PatchError::at(&entry.title(), &problem));
+            if value.get(0).is_none() {
+                return;
+            }
+        }
         let named = risk::named_paths(entry.ty(), &path, &value);
         let refused: Vec<_> = named
             .iter()

@@ -5,6 +5,7 @@ mod data;
 mod files;
 mod holds;
 mod left_behind;
+mod loaded;
 mod moves;
 mod network;
 mod node;
@@ -17,7 +18,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use ichor_api::TalosMachine;
-use ichor_api::config_record::{HeldChange, HeldReason, LeftBehind};
+use ichor_api::config_record::{HeldChange, HeldReason, LeftBehind, LoadedValue};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use serde_json::Value;
 
@@ -134,8 +135,10 @@ pub struct Plan {
     pub node: NodeChanges,
     /// The services that the changes may close to other machines.
     pub closures: Vec<Closure>,
-    /// The titles of the changes in `text` that Talos applies at once, and pods use only after a boot.
-    pub awaiting_boot: Vec<String>,
+    /// The entries that pods get only after a boot, without the changes in `text`.
+    pub awaiting_boot: Vec<LoadedValue>,
+    /// The changes in `text` that join those entries.
+    pub newly_awaiting_boot: Vec<LoadedValue>,
 }
 
 impl fmt::Debug for Plan {
@@ -162,7 +165,8 @@ impl Plan {
             left_behind: crate::remembered(context.machine).to_vec(),
             node: NodeChanges::default(),
             closures: Vec::new(),
-            awaiting_boot: Vec::new(),
+            awaiting_boot: loaded::recorded(context),
+            newly_awaiting_boot: Vec::new(),
         }
     }
 
@@ -242,6 +246,7 @@ pub fn plan(
         held,
         closures: network::closures(context, &config, &steps),
         arrived: true,
+        awaiting_boot: loaded::outdated(context, &config),
         ..Plan::recording(context, Vec::with_capacity(steps.len()))
     };
     let mut changes = Vec::new();
@@ -259,8 +264,11 @@ pub fn plan(
                 if effect == Effect::Tried {
                     new.state = EntryState::Tried;
                 }
-                plan.awaiting_boot
-                    .extend(step.awaits_boot.then(|| entry.title()));
+                let mut known = plan.awaiting_boot.iter();
+                if step.awaits_boot && !known.any(|old| Entry::new(&old.map, &old.key) == *entry) {
+                    plan.newly_awaiting_boot
+                        .push(loaded::of(context, &config, entry));
+                }
                 changes.push((entry.clone(), value));
             }
             // A postponed change is not recorded as sent. The exceptions are boot-time changes,

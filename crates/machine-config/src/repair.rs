@@ -1,10 +1,12 @@
 //! Selects the changes that may fix an unhealthy machine.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use ichor_api::conditions::{MachineReadyReason, NODE_READY, READY};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{Condition, ConditionStatus, TalosMachine};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::disruption::{authors, only_undo, without_new};
 use crate::network::firewall;
@@ -25,6 +27,14 @@ pub fn fault(machine: &TalosMachine) -> Option<&Condition> {
             .unready_control_plane()
             .filter(|pods| pods.status == ConditionStatus::False),
     }
+}
+
+/// How long the agent monitors a canary, unless a flag changes that.
+pub const WATCH: Duration = Duration::from_mins(1);
+
+/// Whether the machine's [`fault`] has outlasted an ordinary boot, which also begins unhealthy.
+pub fn is_stuck(machine: &TalosMachine, age: impl Fn(&Time) -> Duration, watch: Duration) -> bool {
+    fault(machine).is_some_and(|fault| age(&fault.last_transition_time) >= watch * 2)
 }
 
 /// Whether the machine has such a [`fault`] in its etcd member.

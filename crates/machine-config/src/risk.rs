@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use crate::compare::differing;
 use crate::entry::{Entry, is_within};
+use crate::network::registries;
 use crate::record::codec;
 use crate::schema::{self, Shape, Type};
 
@@ -202,8 +203,7 @@ pub(crate) fn untested(entry: &Entry, value: &Value) -> impl Iterator<Item = &'s
     let named = named_paths(entry.ty(), &entry.path(), value);
     let rows = table::UNTESTED.iter();
     let rows = rows.filter(move |(_, paths)| named.iter().any(|(path, _)| covers(paths, path)));
-    let sets_proxy = covers(table::ENVIRONMENT, &entry.map)
-        && value.to_string().to_lowercase().contains("_proxy\":");
+    let sets_proxy = registries::can_set_proxy(&entry.map) && registries::sets_proxy(value);
     rows.map(|(note, _)| *note)
         .chain(sets_proxy.then_some(table::PROXY))
 }

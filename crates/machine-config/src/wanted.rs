@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::config::Config;
 use crate::forms::{Component, Form, Placed, order_deletions};
 use crate::merge::{self, Rules};
+use crate::network::registries;
 use crate::patch_text::PatchError;
 use crate::record::codec::{self, Layer};
 use crate::record::{Record, owned_value, read_record};
@@ -307,8 +308,36 @@ pub fn wanted(patches: &[ParsedPatch], machine: &TalosMachine) -> Wanted {
 /// The values that `machine` should have now: its patches, without changes that have failed on one
 /// of `others`, and without any change while a boot is being verified or reverted.
 pub fn due(patches: &[ParsedPatch], machine: &TalosMachine, others: &[&TalosMachine]) -> Wanted {
-    let wanted = without_failed_trials(patches, machine, others);
+    let mut wanted = without_failed_trials(patches, machine, others);
+    withhold_lost_pulls(&mut wanted, machine, others);
     boot::constrain(wanted, patches, machine, others)
+}
+
+/// Withholds new registry settings while one of `others` cannot pull images with them. Otherwise all
+/// other changes of `machine` would queue behind them.
+fn withhold_lost_pulls(wanted: &mut Wanted, machine: &TalosMachine, others: &[&TalosMachine]) {
+    let damaged = others
+        .iter()
+        .filter(|other| is_of_one_cluster(other, machine));
+    let records = damaged
+        .filter_map(|other| other.damage())
+        .filter(|record| !record.skipped);
+    let records = records.filter(|record| record.registries.iter().any(|probe| probe.lost));
+    let suspects: Vec<_> = records.flat_map(|record| &record.entries).collect();
+    if suspects.is_empty() || machine.damage().is_some() {
+        return;
+    }
+    let mut new = changes(wanted, on_record(machine));
+    new.retain(|(entry, _)| registries::is_part(&entry.map));
+    let is_suspect =
+        |(entry, value): &Change| value.is_some() && suspects.contains(&&entry.title());
+    // A mirror may work only together with its CA or password.
+    if new.iter().any(is_suspect) {
+        let recorded = read_record(on_record(machine));
+        for (entry, _) in new {
+            withhold(wanted, &entry, &recorded, current);
+        }
+    }
 }
 
 fn without_failed_trials(

@@ -280,7 +280,7 @@ fn full_name(set: &AwaitedDaemonSet) -> String {
     [&set.namespace, "/", &set.name].concat()
 }
 
-pub(crate) fn age(time: &Time, now: Timestamp) -> Duration {
+pub fn age(time: &Time, now: Timestamp) -> Duration {
     now.duration_since(time.0).try_into().unwrap_or_default()
 }
 

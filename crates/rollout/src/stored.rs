@@ -172,10 +172,22 @@ pub fn restores_workloads_at_boot(machine: &TalosMachine) -> bool {
 fn boot_entries(machine: &TalosMachine) -> impl Iterator<Item = String> {
     let staged = staged(machine).map(|own| title(&own.map, &own.key));
     let pending = machine.pending_boot_changes().iter();
-    let applied = machine.awaiting_boot().into_iter();
-    let applied = applied.flat_map(|changes| changes.entries.iter().cloned());
     let pending = pending.map(|own| title(&own.map, &own.key));
+    // Unless the loss began with a reboot, the applied value is the cause and not its correction.
+    let has_rebooted = machine
+        .recovery()
+        .is_none_or(|record| record.boot_id.is_some());
+    let applied = awaiting_boot(machine).filter(move |_| has_rebooted);
     staged.chain(pending).chain(applied)
+}
+
+/// The titles of the applied entries that pods get only after the machine's next boot.
+pub fn awaiting_boot(machine: &TalosMachine) -> impl Iterator<Item = String> {
+    let all = machine
+        .awaiting_boot()
+        .into_iter()
+        .flat_map(|all| &all.entries);
+    all.map(|loaded| title(&loaded.map, &loaded.key))
 }
 
 /// The entries that are staged for the machine's next boot.

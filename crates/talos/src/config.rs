@@ -94,8 +94,10 @@ impl TalosConfig {
             return Err(ConfigError::Missing);
         }
         // Discard the parser's error, because it could quote the private key.
-        let file: File = serde_saphyr::from_str(text)
+        let files: Vec<File> = serde_saphyr::from_multiple(text)
             .map_err(|_| malformed("expected YAML of the form `context: NAME, contexts: {NAME: {endpoints, ca, crt, key}}`".to_owned()))?;
+        // talosctl also reads only the first document.
+        let file = files.into_iter().next().ok_or(ConfigError::Missing)?;
         let mut contexts = file.contexts.unwrap_or_default();
         let name = match file.context.filter(|name| !name.is_empty()) {
             Some(name) => name,

@@ -6,7 +6,7 @@ use ichor_api::machine::EntryState;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::data;
 use ichor_machine_config::network::firewall::{Closure, is_part as is_firewall, refusal};
-use ichor_machine_config::network::{Check, Host, identity};
+use ichor_machine_config::network::{Check, Host, identity, mtu};
 use ichor_machine_config::{
     Class, Context, Edit, Entry, ParsedPatch, Preview, Wanted, admit, defaults, expected_hold,
     forms, governing, is_of, is_only_image, left_behind, on_record, remembered, risk_of_replacing,
@@ -102,7 +102,6 @@ pub(crate) fn add_changes(
             .map(|own| name_of(&own.patch.metadata))
             .collect(),
         version: Context::new(all, machine).talos_version,
-        allows_mtu: Check::Mtu.is_skipped(all, machine),
     };
     let prediction = forms::predict(&target.wanted, target.version);
     let closures = firewall::closures(machine, &target.wanted, all, machines);
@@ -120,7 +119,11 @@ pub(crate) fn add_changes(
             let mut change = target.change(proposed, &preview);
             if matches!(change.action, Action::Set | Action::Delete) {
                 new.push(preview.entry.clone());
-                if let Some(cause) = target.hold(proposed, old, &preview.entry) {
+                let is_jumbo = preview.has_jumbo_frames
+                    && !Check::Mtu.is_skipped(all, machine)
+                    && mtu::may_be_raised(all, machine);
+                let jumbo = is_jumbo.then(|| format!("{} is refused without mtu in spec.allow, unless the machine already has that MTU, or has its address on another link", change.path));
+                if let Some(cause) = target.hold(proposed, old, &preview.entry).or(jumbo) {
                     hold(&mut change);
                     patch.warn(cause);
                 }
@@ -160,7 +163,6 @@ struct Target<'a> {
     /// The names of its patches that have `spec.adopt`.
     adopters: BTreeSet<&'a str>,
     version: Option<&'a str>,
-    allows_mtu: bool,
 }
 
 impl Target<'_> {
@@ -253,8 +255,6 @@ impl Target<'_> {
         notes.extend(guards.map(|guard| data::consent_note(guard)));
         notes.extend(preview.untested.iter().map(|&note| note.to_owned()));
         if preview.has_jumbo_frames {
-            let consent = "refused without mtu in spec.allow, if this raises the MTU for the machine's address";
-            notes.extend((!self.allows_mtu).then(|| consent.to_owned()));
             notes.push("not checked: whether the network carries this MTU".to_owned());
         }
         let files = Entry::new("machine.files", "");

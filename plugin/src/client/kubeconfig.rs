@@ -63,6 +63,16 @@ fn load(flags: &ConnectionFlags, env: &Env) -> Result<Kubeconfig, Error> {
                 KubeconfigError::ReadConfig(source, path) => {
                     format!("failed to read {}: {source}", path.display())
                 }
+                KubeconfigError::Parse(cause)
+                    if let serde_saphyr::Error::DuplicateMappingKey { .. } =
+                        cause.without_snippet() =>
+                {
+                    let line = cause.location().map(|at| at.line()).unwrap_or_default();
+                    format!(
+                        "invalid kubeconfig {}: the key at line {line} is repeated",
+                        file.display()
+                    )
+                }
                 other => format!("invalid kubeconfig {}: {other}", file.display()),
             };
             bad(what, "Fix the file, or select another with --kubeconfig.")

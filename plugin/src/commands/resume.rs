@@ -223,6 +223,18 @@ async fn work(session: &Session, name: &str, io: &mut Io<'_>) -> Result<Released
         audit::done(session, "resume", operation, &line, io).await?;
         return Ok(Released::Operation(name_of(&operation.metadata).to_owned()));
     }
+    // A removal has no patch that could name it.
+    if let Some(machine) = &machine
+        && let Some(token) = machine.failed_trial()
+    {
+        let patch = json!({"metadata": {"annotations": {names::RESUME: token}}});
+        resources::patch(session, machine, patch).await?;
+        let line =
+            format!("The configuration change whose trial failed on {name} will be tried again.");
+        audit::done(session, "resume", machine, &line, io).await?;
+        let cluster = machine.spec.cluster_ref.name.clone();
+        return Ok(Released::Machine(cluster, name.to_owned()));
+    }
     if let Some(machine) = named
         .filter(|o| !o.phase().is_over())
         .and_then(reset_machine)

@@ -11,8 +11,7 @@ use super::source::{Files, Source};
 use super::{Checkout, Error};
 
 /// The file names of a kustomization, in Kustomize's order.
-pub(super) const KUSTOMIZATIONS: [&str; 3] =
-    ["kustomization.yaml", "kustomization.yml", "Kustomization"];
+pub const KUSTOMIZATIONS: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
 
 /// Why a file of the repository is not used.
 #[derive(Debug, thiserror::Error)]

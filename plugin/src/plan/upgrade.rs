@@ -295,17 +295,22 @@ fn holds(
         .filter(|m| m.is_control_plane())
         .map(|m| name_of(&m.metadata))
         .collect();
-    if let [only] = control_planes[..]
-        && !cluster.rollout().allow_downtime
-        && plan
-            .hops
-            .iter()
-            .flat_map(|hop| &hop.machines)
-            .any(|m| m.name == only)
-    {
-        holds.push(format!("{only} is the only control plane, so the Kubernetes API would be down. To allow that, set spec.rollout.allowDowntime"));
-    }
+    let upgraded = plan.hops.iter().flat_map(|hop| &hop.machines);
+    let is_upgraded = |name: &str| upgraded.clone().any(|m| m.name == name);
+    holds.extend(downtime_hold(cluster, &control_planes, is_upgraded));
     holds
+}
+
+/// Why automatic work that `stops` the API server of some of the `control_planes` cannot start.
+pub fn downtime_hold(
+    cluster: &TalosCluster,
+    control_planes: &[&str],
+    stops: impl Fn(&str) -> bool,
+) -> Option<String> {
+    let [only] = control_planes else { return None };
+    (!cluster.rollout().allow_downtime && stops(only)).then(|| {
+        format!("{only} is the only control plane, so the Kubernetes API would be down. To allow that, set spec.rollout.allowDowntime")
+    })
 }
 
 fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<String> {

@@ -87,8 +87,7 @@ pub struct Unknown {
 }
 
 impl Effect {
-    fn describe(self, machines: usize) -> String {
-        let machines = count(machines, "machine");
+    fn describe(self, machines: &str) -> String {
         match self {
             Self::None => format!("changes {machines} without a restart"),
             Self::Trial => format!("tries a change that can interrupt {machines}"),
@@ -138,7 +137,7 @@ impl Step {
     fn item(&self) -> Item {
         let mut item = Item::new(format!("{}: {}", self.object, self.description));
         if !self.machines.is_empty() {
-            let effect = self.effect.describe(self.machines.len());
+            let effect = self.effect.describe(&count(self.machines.len(), "machine"));
             item.details.push(format!(
                 "This {effect}: {}",
                 abridged(&self.machines, LISTED)
@@ -202,7 +201,9 @@ impl Report {
             let machines =
                 steps.flat_map(|step| step.machines.iter().map(|name| (&step.namespace, name)));
             let machines = machines.collect::<BTreeSet<_>>().len();
-            (machines > 0).then(|| effect.describe(machines))
+            let bound = if self.incomplete { "at least " } else { "" };
+            (machines > 0)
+                .then(|| effect.describe(&format!("{bound}{}", count(machines, "machine"))))
         });
         let mut parts: Vec<_> = effects.collect();
         if self.changes.iter().any(|step| step.irreversible.is_some()) {

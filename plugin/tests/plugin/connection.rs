@@ -276,3 +276,15 @@ fn interactive_credential_plugin_requires_a_terminal() {
     assert_eq!(ran.code, 1);
     assert!(ran.err.contains("interactiveMode: Always"), "{}", ran.err);
 }
+
+#[test]
+fn a_repeated_key_in_a_kubeconfig_is_named_by_its_line() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "current-context: a\ncurrent-context: b\n").unwrap();
+    let ran = ichor_env(
+        &[("KUBECONFIG", file.path().to_str().unwrap())],
+        "status",
+        None,
+    );
+    assert!(ran.err.contains("the key at line 2 is repeated"), "{ran:?}");
+}

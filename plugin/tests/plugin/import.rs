@@ -727,3 +727,54 @@ fn two_files_never_get_one_name_and_a_directory_gains_patches() {
         "{ran:?}"
     );
 }
+
+#[test]
+fn a_directory_gains_further_inputs_with_the_same_name_in_their_order() {
+    let files = Files::new(&[("p.yaml", "machine: {sysctls: {a: '1'}}")]);
+    let flags = "--of lab --role worker --output-dir DIR/lab";
+    assert_eq!(files.import(&format!("DIR/p.yaml {flags}")).code, 0);
+    let lab = files.0.path().join("lab");
+    std::fs::remove_file(lab.join("kustomization.yaml")).unwrap();
+    let listing = "# Mine\nresources:\n- namespace.yaml\n- cluster.yaml\n- patches/p-worker.yaml\n";
+    files.write("lab/kustomization.yml", listing);
+    for (key, prefix, code) in [("b", "", 0), ("b", "", 1), ("b", " --prefix new", 0)] {
+        files.write("p.yaml", format!("machine: {{sysctls: {{{key}: '2'}}}}"));
+        let ran = files.import(&format!("DIR/p.yaml {flags}{prefix}"));
+        assert_eq!(ran.code, code, "{ran:?}");
+    }
+    let read = |file: &str| std::fs::read_to_string(lab.join(file)).unwrap();
+    assert_eq!(
+        read("kustomization.yml"),
+        format!("{listing}- patches/p-worker-2.yaml\n- patches/new-p-worker.yaml\n")
+    );
+    assert!(read("patches/p-worker-2.yaml").contains("priority: -99"));
+    assert!(read("patches/new-p-worker.yaml").contains("priority: -98"));
+}
+
+#[test]
+fn a_partial_import_keeps_the_valid_certificate_names() {
+    let files = Files::new(&[("p.yaml", "machine: {certSANs: [192.0.2.10, 10.96.0.0/16]}")]);
+    let ran = files.import("DIR/p.yaml --of lab --role worker");
+    assert!(
+        ran.code == 1 && ran.err.contains("unlike item 2"),
+        "{ran:?}"
+    );
+    let ran = files.import("DIR/p.yaml --of lab --role worker --partial");
+    assert!(
+        ran.out.contains("192.0.2.10") && !ran.out.contains("10.96"),
+        "{ran:?}"
+    );
+}
+
+#[test]
+fn an_oversized_talconfig_is_not_called_a_patch() {
+    let text = format!(
+        "clusterName: lab\nnodes: []\n#{}",
+        "a".repeat(ichor_api::config_patch::PATCH_LIMIT)
+    );
+    let ran = Files::new(&[("talconfig.yaml", &text)]).import("DIR/talconfig.yaml");
+    assert!(
+        ran.code == 1 && ran.err.contains("the file exceeds"),
+        "{ran:?}"
+    );
+}

@@ -92,7 +92,7 @@ async fn imports_without_a_change(cluster: &Cluster) {
     let before = client.configurations().await.unwrap();
     let patch = LAB_PATCH.replace("ADDRESS", &ichor_bed::real_talos::address(1));
     std::fs::write(cluster.terminal.home().join("lab.yaml"), patch).unwrap();
-    run(cluster, "kubectl ichor config import lab.yaml --of main >imported.yaml && cat imported.yaml && kubectl apply -f imported.yaml").await;
+    run(cluster, "kubectl ichor config import lab.yaml=cp-1 --of main >imported.yaml && cat imported.yaml && kubectl apply -f imported.yaml").await;
     until_machines(
         cluster,
         "the values to be adopted",
@@ -144,10 +144,19 @@ pub async fn prepare(cluster: &Cluster) {
 }
 
 pub async fn create_patch(cluster: &Cluster, name: &str, text: &str) {
+    create_patch_for(cluster, name, "controlplane", text).await;
+}
+
+/// `target` is a role or a machine.
+pub async fn create_patch_for(cluster: &Cluster, name: &str, target: &str, text: &str) {
+    let target = match target {
+        "controlplane" | "worker" => json!({"role": target}),
+        machine => json!({"machines": [machine]}),
+    };
     let patch = json!({
         "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch",
         "metadata": {"name": name},
-        "spec": {"clusterRef": {"name": "main"}, "target": {"role": "controlplane"}, "patch": text},
+        "spec": {"clusterRef": {"name": "main"}, "target": target, "patch": text},
     });
     apply(cluster, patch).await;
 }

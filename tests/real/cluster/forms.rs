@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{apply, install, report, run, scenario_with};
 
 /// The settings without which the lab's kubelet does not start.
-fn lab_settings() -> Value {
+pub fn lab_settings() -> Value {
     json!({
         "cgroupsPerQOS": false, "enforceNodeAllocatable": ["none"],
         "evictionHard": {"nodefs.available": "500Mi"}, "imageGCHighThresholdPercent": 100,

@@ -1,8 +1,10 @@
-//! Finds the damage that waits for the next boot or the next pod. It uses only Talos and Kubernetes.
+//! Finds the damage that waits for the next boot, pod or connection. It uses only Talos and Kubernetes.
+
+use std::collections::BTreeMap;
 
 use ichor_bed::cluster::Cluster;
 use ichor_bed::real_talos::{address, name};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::run;
 
@@ -11,6 +13,90 @@ pub enum Damage {
     EtcdDoesNotRejoin(usize),
     ImageIsNotPulled(usize),
     NameIsNotResolved(usize),
+    /// The fact with this name has another value than before.
+    Changed(String),
+}
+
+/// Each Node's labels, taints and address, the new connections between Nodes, and admission.
+pub struct Facts(BTreeMap<String, String>);
+
+impl Facts {
+    pub async fn of(cluster: &Cluster) -> Self {
+        let mut facts = BTreeMap::new();
+        assert!(
+            succeeds(
+                cluster,
+                120,
+                "kubectl get nodes --request-timeout 10s -o json >nodes.json"
+            )
+            .await
+        );
+        let nodes = std::fs::read(cluster.terminal.home().join("nodes.json")).unwrap();
+        let nodes: Value = serde_json::from_slice(&nodes).unwrap();
+        for node in nodes["items"].as_array().unwrap() {
+            let name = node["metadata"]["name"].as_str().unwrap();
+            for (fact, value) in [
+                ("labels", &node["metadata"]["labels"]),
+                ("taints", &node["spec"]["taints"]),
+                ("address", &node["status"]["addresses"]),
+            ] {
+                facts.insert(format!("{fact} of {name}"), value.to_string());
+            }
+        }
+        // The kubelet's and Talos' ports on a worker need to be open only to control planes.
+        let servers = 1..=cluster.layout.control_planes;
+        let mut script = Vec::new();
+        for from in cluster.layout.nodes() {
+            for to in cluster.layout.nodes().filter(|to| *to != from) {
+                let ports = servers.contains(&to).then_some([6443, 50001]).into_iter();
+                for port in ports
+                    .chain(servers.contains(&from).then_some([10250, 50000]))
+                    .flatten()
+                {
+                    let (from, address, to) = (name(from), address(to), name(to));
+                    script.push(format!("(ip netns exec {from} timeout 5 bash -c '</dev/tcp/{address}/{port}' 2>/dev/null && r=open || r=closed; echo {from} to {to}:{port}=$r) &"));
+                }
+            }
+        }
+        let pod =
+            "kubectl -n default run privileged --image none --privileged --dry-run=server 2>&1";
+        script.push(format!(
+            "echo admission=$({pod} | grep -o 'is forbidden: violates PodSecurity \"[a-z]*')"
+        ));
+        let anonymous = format!(
+            "curl -sko /dev/null -w %{{http_code}} https://{}:6443/api",
+            address(1)
+        );
+        script.push(format!("echo anonymous request=$({anonymous}); wait"));
+        let results = run(cluster, &script.join("\n")).await;
+        let results = results.lines().filter_map(|line| line.split_once('='));
+        facts.extend(results.map(|(fact, value)| (fact.to_owned(), value.to_owned())));
+        Self(facts)
+    }
+
+    /// The facts that have changed since these.
+    pub async fn changes(&self, cluster: &Cluster) -> Vec<Damage> {
+        let now = Self::of(cluster).await.0;
+        let changed = self
+            .0
+            .iter()
+            .filter(|(fact, value)| now.get(*fact) != Some(value));
+        changed
+            .inspect(|(fact, value)| {
+                cluster
+                    .terminal
+                    .log(format_args!("{fact}: was {value}, is {:?}", now.get(*fact)));
+            })
+            .map(|(fact, _)| Damage::Changed(fact.clone()))
+            .collect()
+    }
+
+    /// Those changes, and the damage to new pods.
+    pub async fn damage(&self, cluster: &Cluster) -> Vec<Damage> {
+        let mut found = new_pods(cluster).await;
+        found.extend(self.changes(cluster).await);
+        found
+    }
 }
 
 /// Whether `command` succeeds within `seconds`.

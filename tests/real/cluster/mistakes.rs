@@ -1,5 +1,7 @@
 //! Ordinary mistakes whose damage waits for the next boot or the next pod.
 
+mod effects;
+
 use std::time::Instant;
 
 use ichor_api::TalosConfigPatch;
@@ -112,8 +114,13 @@ async fn why_names(cluster: &Cluster, setting: &str) {
 
 /// Applies a patch that no machine may keep.
 async fn is_caught(cluster: &Cluster, name: &str, patch: &str, value: &str, setting: &str) {
-    let started = Instant::now();
     create_patch(cluster, name, patch).await;
+    is_refused(cluster, name, value, setting).await;
+}
+
+/// Waits until the patch `name` is refused because of `setting`. No machine may keep `value`.
+async fn is_refused(cluster: &Cluster, name: &str, value: &str, setting: &str) {
+    let started = Instant::now();
     until(cluster, name, "Refused").await;
     why_names(cluster, setting).await;
     assert_eq!(keeping(cluster, value).await, [0; 0]);
@@ -125,6 +132,17 @@ fn four_mistakes_reach_no_second_machine_and_their_corrections_pass() {
     scenario(3, async |cluster| {
         prepare(cluster).await;
         enforce_mtu(cluster).await;
+        let before = judge::Facts::of(cluster).await;
+        let shared = effects::addressed("10.77.0.9");
+        is_caught(
+            cluster,
+            "address",
+            &shared,
+            "10.77.0.9/24",
+            "would also have the address",
+        )
+        .await;
+        run(cluster, "kubectl delete tcp address").await;
         let nobody = "10.77.0.128/25";
         is_caught(
             cluster,
@@ -189,6 +207,7 @@ fn four_mistakes_reach_no_second_machine_and_their_corrections_pass() {
         }
         report("the four corrections applied", started);
         assert_eq!(judge::reboot(cluster, 2).await, []);
+        assert_eq!(before.changes(cluster).await, []);
         let events = run(
             cluster,
             "kubectl get events -o custom-columns=:reason | sort -u",

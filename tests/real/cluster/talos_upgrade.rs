@@ -44,7 +44,7 @@ async fn commit(cluster: &Cluster, edit: impl FnOnce(&mut Value)) {
 }
 
 /// Waits until `count` upgrades are complete, and the cluster reports that. None may stop.
-async fn until_up_to_date(cluster: &Cluster, count: usize) {
+pub async fn until_up_to_date(cluster: &Cluster, count: usize) {
     until_operations(cluster, "the upgrade", 45 * MINUTE, |operations| {
         let stopped = operations
             .iter()

@@ -10,6 +10,7 @@ mod lifetime;
 mod overrides;
 mod ownership;
 mod pod_network;
+mod pulls;
 mod random;
 mod repairs;
 mod reverts;

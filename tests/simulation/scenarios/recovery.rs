@@ -5,6 +5,7 @@ mod interference;
 mod plans;
 mod reverts;
 mod rollbacks;
+mod unstaging;
 
 use std::time::Duration;
 

@@ -189,11 +189,13 @@ impl World {
         let pressure_on = self.faults().pressure_on;
         let is_full = !self.is_spared(machine)
             && pressure_on.is_some_and(|version| machine.system().version == version);
-        if has_restarted || !node.is_ready() || is_full != has_pressure(&node) {
+        let address = json!(machine.node_address());
+        let has_moved = node["status"]["addresses"][0]["address"] != address;
+        if has_restarted || !node.is_ready() || is_full != has_pressure(&node) || has_moved {
             let pressure = condition("DiskPressure", if is_full { "True" } else { "False" });
             let status = json!({
                 "conditions": [condition("Ready", "True"), pressure],
-                "addresses": [{"type": "InternalIP", "address": state.address}],
+                "addresses": [{"type": "InternalIP", "address": address}],
                 "nodeInfo": {
                     "machineID": "", "systemUUID": machine.hardware_uuid, "bootID": state.boot_id,
                     "osImage": format!("Talos ({})", machine.system().version),

@@ -71,7 +71,8 @@ fn result(status: &TalosConfigPatchStatus) -> impl PartialEq {
         .machines
         .iter()
         .any(|machine| !machine.removing.is_empty());
-    (conditions.collect::<Vec<_>>(), failed, removes)
+    let secret = &status.observed_secret_version;
+    (conditions.collect::<Vec<_>>(), secret, failed, removes)
 }
 
 /// The rest of the status, without the reasons for waiting.

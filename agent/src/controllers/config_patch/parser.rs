@@ -18,7 +18,9 @@ pub(crate) struct Parser {
     parsed: HashMap<(Vec<u8>, bool), Result<Entries, PatchError>>,
     /// The ignored paths of each patch that sets component images, by its UID.
     images: HashMap<Option<String>, Vec<String>>,
-    /// Whether a text was parsed that the run before did not have.
+    /// The version of each patch's Secret, by the patch's UID.
+    versions: HashMap<Option<String>, Option<String>>,
+    /// Whether a text or a version was read that the run before did not have.
     pub has_new_text: bool,
 }
 
@@ -31,6 +33,10 @@ impl Parser {
         self.images
             .get(&patch.metadata.uid)
             .map_or(&[], Vec::as_slice)
+    }
+
+    pub fn secret_version(&self, patch: &TalosConfigPatch) -> Option<String> {
+        self.versions.get(&patch.metadata.uid)?.clone()
     }
 
     /// Parses one patch at a time, which bounds the memory in use.
@@ -67,7 +73,10 @@ impl Parser {
         if let Some(why) = dormancy(patch) {
             return Err(why);
         }
-        let (text, is_secret) = (text(ctx, patch).await?, patch.spec.patch_from.is_some());
+        let ((text, version), is_secret) =
+            (text(ctx, patch).await?, patch.spec.patch_from.is_some());
+        self.has_new_text |= version != known.secret_version(patch);
+        self.versions.insert(patch.metadata.uid.clone(), version);
         let id = (Sha256::digest(&text).to_vec(), is_secret);
         let parsed = if let Some(parsed) = known.parsed.get(&id) {
             parsed.clone()
@@ -96,8 +105,11 @@ async fn manages_kubernetes(ctx: &Context, patch: &TalosConfigPatch) -> Option<b
     Some(cluster.target_version(Component::Kubernetes).is_some())
 }
 
-/// The text of `patch`. For a patch in a Secret, also loads the encryption key.
-async fn text(ctx: &Context, patch: &TalosConfigPatch) -> Result<String, PatchError> {
+/// The text of `patch` and its version. For a patch in a Secret, also loads the encryption key.
+async fn text(
+    ctx: &Context,
+    patch: &TalosConfigPatch,
+) -> Result<(String, Option<String>), PatchError> {
     let text = ctx.credentials.patch(patch).await;
     let text = text.map_err(|error| PatchError::Secret(error.to_string()))?;
     if patch.spec.patch_from.is_some() {

@@ -123,7 +123,8 @@ impl Reporter {
                 continue;
             }
             tokio::task::coop::consume_budget().await;
-            let new = status::of(patch, said, &views, parser.ignored_images(patch), &failed);
+            let mut new = status::of(patch, said, &views, parser.ignored_images(patch), &failed);
+            new.observed_secret_version = parser.secret_version(patch);
             match Change::between(patch.status.as_ref(), &new) {
                 Change::None => continue,
                 Change::Waits if !writes_waits => {

@@ -185,6 +185,7 @@ pub(super) fn of(
     TalosConfigPatchStatus {
         conditions,
         observed_generation: stored.and_then(|status| status.observed_generation),
+        observed_secret_version: None,
         inactive: patch.inactive(),
         applied: Some(applied),
         staged: Some(staged),

@@ -63,7 +63,7 @@ impl Start<'_> {
         } else if !observed.snapshot.settled {
             // The gates were not evaluated, for example because the agent has just restarted.
             observed.obstacle = machine.configuration_obstacle().cloned().map(Box::new);
-        } else if is_starting && self.holds_lock {
+        } else if is_starting && self.holds_lock && !observed.unstages {
             observed.baseline = Box::pin(self.baseline(ctx, observed, !begins_restart)).await?;
             if let Some(record) = &observed.baseline
                 && self.cluster.is_local()

@@ -67,6 +67,8 @@ pub(super) struct Observed {
     pub boot_id: Option<String>,
     pub checked: Option<Checked>,
     awaits_services: bool,
+    /// Whether the plan only takes a damaging value out of the boot configuration.
+    pub unstages: bool,
     /// The check that blocks the change.
     pub obstacle: Option<Box<Obstacle>>,
     /// The state of the Node just before a change that restarts something.
@@ -112,7 +114,7 @@ impl Observed {
     }
 
     /// Whether `lender` may be waiting for this call: a repair, the end of its trial, or a live
-    /// change for the machine's extension services.
+    /// change for the machine's extension services. A damaging value is also unstaged without delay.
     pub fn may_borrow(&self, lender: &Lender) -> bool {
         let (Ok(plan), Some(boot_id)) = (&self.snapshot.plan, &self.boot_id) else {
             return false;
@@ -122,7 +124,10 @@ impl Observed {
             return has_booted;
         }
         let is_repair = has_booted && self.snapshot.repair.is_some() && !self.begins_disruption();
-        lender.awaits_machine && (is_repair || (self.awaits_services && is_live(plan)))
+        if lender.awaits_machine {
+            return is_repair || (self.awaits_services && is_live(plan));
+        }
+        self.unstages
     }
 
     /// The patches whose network settings the call begins to try. A deleted patch has no name.
@@ -192,6 +197,19 @@ pub(super) fn assess(
         Err(why) => (Err(why), None, None, None, None),
     };
 
+    // Unstaging leaves the running machine as it is, and the failing peer may be the damaged machine.
+    let is_pending = |entry: &ConfigurationEntry| {
+        (record.pending.iter()).any(|change| change.map == entry.map && change.key == entry.key)
+    };
+    let unstages = matches!(hold, Some(boot::Hold::Damaged(_)))
+        && plan.as_ref().is_ok_and(|plan| {
+            let all = plan.entries.iter().chain(&recorded);
+            is_live(plan) && all.filter(|entry| entry.is_open()).all(is_pending)
+        });
+    let health = match health {
+        Err(Unhealthy::Peer(_)) if unstages => Ok(()),
+        health => health,
+    };
     let is_observable = matches!(health, Ok(()) | Err(Unhealthy::Machine(_)));
     let booted_for = state.timers.note(
         &Timer::Booted,
@@ -332,8 +350,9 @@ pub(super) fn assess(
         .iter()
         .filter(|own| own.is_open() && own.boot_id.is_none())
         .collect();
-    let is_monitored = (machine.is_control_plane() && open.iter().any(|own| restarts_one(own)))
-        || queue::is_canary(&machine, &open, read.all);
+    let is_monitored = !unstages
+        && ((machine.is_control_plane() && open.iter().any(|own| restarts_one(own)))
+            || queue::is_canary(&machine, &open, read.all));
     let waited = state
         .timers
         .note(&Timer::Unhealthy, given && health.is_err(), now);
@@ -400,6 +419,7 @@ pub(super) fn assess(
         reverts,
         checked: None,
         awaits_services: read.awaits_services,
+        unstages,
         obstacle: None,
         baseline: None,
         reachable_pods: Vec::new(),

@@ -328,6 +328,7 @@ mod tests {
                 node: ichor_machine_config::NodeChanges::default(),
                 closures: Vec::new(),
                 awaiting_boot: Vec::new(),
+                newly_awaiting_boot: Vec::new(),
             }),
             settled: true,
             settle: Duration::from_mins(2),
@@ -359,6 +360,7 @@ mod tests {
                 node: ichor_machine_config::NodeChanges::default(),
                 closures: Vec::new(),
                 awaiting_boot: Vec::new(),
+                newly_awaiting_boot: Vec::new(),
             }),
             ..lacks()
         }

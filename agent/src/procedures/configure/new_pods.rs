@@ -9,7 +9,7 @@ use ichor_machine_config::network::registries::{self, RegistryChange};
 use ichor_machine_config::{ParsedPatch, Plan, Trial, title};
 use ichor_rollout::registries::{expect, registry_of};
 use ichor_rollout::standing::suspect;
-use ichor_rollout::stored::undoes;
+use ichor_rollout::stored::{proven, undoes};
 use ichor_text::abridged;
 use kube::ResourceExt as _;
 
@@ -100,11 +100,14 @@ pub(super) async fn expect_registries(
         return Ok(());
     };
     let settings = abridged(&titles, 3);
-    // A repair has no baseline, so the record of the machine's reboot or damage follows its pulls.
-    let record = observed.baseline.as_deref().or(machine.recovery());
-    let mut cause = "the machine's Node was not Ready";
-    if let (Some(record), Some((client, _))) = (record.filter(|r| !r.proven), &observed.node) {
-        let mut record = Box::new(record.clone());
+    let mut cause = "the machine has no Node";
+    if let Some((client, _)) = &observed.node {
+        // A repair has no baseline, so the record of the machine's reboot or damage follows its pulls.
+        let known = observed
+            .baseline
+            .as_deref()
+            .or(machine.unaccepted_recovery());
+        let mut record = known.map_or_else(|| proven(machine, &stamp()), |r| Box::new(r.clone()));
         for repository in responding(&DirectReader::new(client.clone()), talos, &change).await? {
             expect(&mut record, repository, &settings);
         }
@@ -112,14 +115,24 @@ pub(super) async fn expect_registries(
             let mut probes = record.registries.iter();
             probes.any(|probe| change.applies(host, registry_of(&probe.repository)))
         });
-        if observed.baseline.is_none() {
-            suspect(&mut record, titles, &stamp());
+        // A Node that is not Ready may have no such record.
+        let is_first = record.proven && !record.registries.is_empty();
+        if is_first {
+            (record.proven, record.changed_at) = (false, stamp());
         }
-        observed.baseline = Some(record);
-        if is_checked {
-            return Ok(());
+        if !record.proven {
+            if is_first || observed.baseline.is_none() {
+                suspect(&mut record, titles, &stamp());
+            }
+            observed.baseline = Some(record);
         }
-        cause = "no running pod uses them, or a test pull already failed before the change";
+        cause = match (is_checked, change.has_image_cache) {
+            (true, false) => return Ok(()),
+            (true, true) => "Talos' image cache hides most errors of a test pull",
+            (false, _) => {
+                "no running pod uses them, or a test pull already failed before the change"
+            }
+        };
     }
     observed.unchecked.push(Warning {
         reason: "RegistryNotChecked",

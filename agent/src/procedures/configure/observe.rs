@@ -35,7 +35,7 @@ use crate::probe::{look, read_node};
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::runtime::seal;
-use crate::runtime::time::elapsed;
+use crate::runtime::time::{elapsed, stamp};
 use crate::safeguards::mode;
 use crate::safeguards::restore::Hold;
 use crate::status::activity::operations;
@@ -115,7 +115,9 @@ pub(super) async fn observe(
     let unchanged = before.map_or(&machine, |before| &before.machine);
     let wanted = if let Some(fixes) = only_fixes(&due, unchanged) {
         Cow::Owned(fixes)
-    } else if order.stages_first(ctx, &cluster, &machine) {
+    } else if order.stages_first(ctx, &cluster, &machine)
+        || boot::must_unstage(unchanged, &others, &stamp())
+    {
         Cow::Owned(only_boot_changes(&due, &machine))
     } else {
         Cow::Borrowed(&due)
@@ -139,6 +141,7 @@ pub(super) async fn observe(
     } else {
         Reboots::default()
     };
+    reboots.now = Some(stamp());
     reboots.upgrade_due = cluster.upgrade_is_due() && !undoes_at_boot(&machine);
 
     let control_planes = if machine.is_control_plane() {

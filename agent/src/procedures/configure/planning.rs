@@ -132,6 +132,10 @@ impl Planner<'_> {
             }
             record.held.clone_from(&plan.held);
             record.left_behind.clone_from(&plan.left_behind);
+            record.awaiting_boot.take_if(|applied| {
+                applied.entries.clone_from(&plan.awaiting_boot);
+                applied.entries.is_empty()
+            });
             if self.settled {
                 warning = self.forget_undecryptable(&gated.wanted, record);
             } else {
@@ -165,7 +169,7 @@ impl Planner<'_> {
             plan.entries = self.recorded.to_vec();
             plan.released.clear();
             plan.closures.clear();
-            plan.awaiting_boot.clear();
+            plan.newly_awaiting_boot.clear();
         } else if theirs.is_some() {
             plan.text.get_or_insert_with(|| base.clone());
         }

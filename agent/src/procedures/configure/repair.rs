@@ -13,7 +13,7 @@ use crate::probe::etcd::Observation;
 use crate::runtime::settings::Settings;
 use crate::runtime::time::{elapsed, stamp};
 
-/// An operation that holds the cluster lock, and reboots or has rebooted the machine.
+/// An operation that holds the cluster lock, and reboots or has rebooted the machine or a peer.
 pub struct Lender {
     pub pool: Slot<Pool>,
     /// The boot that the operation has ended.
@@ -39,9 +39,7 @@ impl Repair {
         plan: Option<&Plan>,
         settings: &Settings,
     ) -> Option<Self> {
-        // Every boot begins unhealthy, which must not let a waiting change pass its gates.
-        if elapsed(&repair::fault(machine)?.last_transition_time) < settings.configuration_watch * 2
-        {
+        if !repair::is_stuck(machine, elapsed, settings.configuration_watch) {
             return None;
         }
         if !repair::corrections(machine, changes).is_empty() {

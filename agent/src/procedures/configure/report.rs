@@ -93,6 +93,7 @@ pub(super) fn verdict(
             Hold::Canary(first) | Hold::RebootsFirst(first) => {
                 format!("after {first} has rebooted and is healthy")
             }
+            Hold::Damaged(other) => format!("after {other} has recovered from the same change"),
             Hold::Upgrade => "after the pending upgrade".to_owned(),
             Hold::NoRedundancy => "once the cluster has three control planes, because etcd would not survive a failed boot. Add a control plane".to_owned(),
             Hold::SoleControlPlane => "only during an authorized reboot, because this is the only control plane".to_owned(),
@@ -138,11 +139,11 @@ pub(super) fn verdict(
 
 /// Describes the applied changes of `machine` that need a boot, if `select` accepts one's title.
 pub fn awaiting_boot(machine: &TalosMachine, select: impl Fn(&String) -> bool) -> Option<String> {
-    let titles = &machine.awaiting_boot()?.entries;
+    let titles: Vec<_> = ichor_rollout::stored::awaiting_boot(machine).collect();
     titles.iter().any(select).then(|| {
         format!(
             "the change to {} is applied, but the image pulls of pods use it only after a reboot",
-            list(titles)
+            list(&titles)
         )
     })
 }

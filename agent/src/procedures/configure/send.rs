@@ -62,11 +62,10 @@ impl Request for Reconfigure {
             volumes::invalidate(&observed.machine, status);
             if let Some(boot_id) = &observed.boot_id {
                 repair::remember(&observed.machine, plan, boot_id, status);
-                for title in &plan.awaiting_boot {
+                for loaded in &plan.newly_awaiting_boot {
                     let applied = status.awaiting_boot.get_or_insert_default();
                     applied.boot_id.clone_from(boot_id);
-                    applied.entries.retain(|known| known != title);
-                    applied.entries.push(title.clone());
+                    applied.entries.push(loaded.clone());
                 }
             }
             if let Some(trial) = &mut status.trial {

@@ -3,10 +3,11 @@
 use ichor_api::recovery::Recovery;
 use ichor_api::upgrade::Component;
 use ichor_k8s::DirectReader;
-use ichor_machine_config::network::registries::{RegistryChange, can_set_proxy};
+use ichor_machine_config::network::registries::{RegistryChange, can_set_proxy, has_proxy};
 use ichor_machine_config::{on_record, title};
 use ichor_rollout::registries::expect;
 use ichor_rollout::standing::Step;
+use ichor_rollout::stored::awaiting_boot;
 use ichor_text::abridged;
 
 use super::observe::Observed;
@@ -28,9 +29,9 @@ pub(super) async fn read(
     step.entries = staged.clone().map(step_entry).collect();
     let proxies = staged.filter(|entry| can_set_proxy(&entry.map));
     let mut for_pulls: Vec<_> = proxies.map(|entry| title(&entry.map, &entry.key)).collect();
-    for applied in machine.awaiting_boot().iter().flat_map(|all| &all.entries) {
+    for applied in awaiting_boot(machine) {
         step.entries.entry(applied.clone()).or_default();
-        for_pulls.push(applied.clone());
+        for_pulls.push(applied);
     }
     let is_ready = observed.snapshot.node_ready == Some(true);
     // Only a rollout evaluates the health checks, and not for a repair.
@@ -46,7 +47,9 @@ pub(super) async fn read(
     if let (Some(record), Some((client, _))) = (&mut record, node.filter(|_| !for_pulls.is_empty()))
         && let Ok(config) = ctx.credentials.talos(cluster).await
         && let Ok(talos) = ctx.connect(&config, &machine.spec.address)
-        && let Ok(running) = talos.configuration().await
+        && let Ok((running, next)) = talos.configurations().await
+        && (machine.awaiting_boot().is_some()
+            || next.iter().chain([&running]).any(|text| has_proxy(text)))
     {
         let reader = DirectReader::new(client.clone());
         for repository in responding(&reader, &talos, &RegistryChange::of_all(&running)).await? {

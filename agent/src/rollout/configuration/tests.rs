@@ -91,3 +91,12 @@ async fn merge_is_skipped_only_while_the_machine_reports_applied() {
     machine.status.as_mut().unwrap().conditions.clear();
     assert_eq!(pending(&matches, &patches, &[&machine]), [None]);
 }
+
+#[tokio::test]
+async fn a_check_for_drift_stays_due_until_the_procedure_runs() {
+    let (ctx, machine) = (offline(), idle_machine());
+    let matches = ctx.table(|_| LastMatch::default());
+    let earlier = drift_period(&ctx, &machine).wrapping_sub(3);
+    *locked(&matches.get("worker-1").period) = Some(earlier);
+    assert!(is_its_turn(&ctx, &matches, &machine) && is_its_turn(&ctx, &matches, &machine));
+}

@@ -1,7 +1,6 @@
 //! Names the patches that may keep a machine from recovering after a boot.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{MachineReadyReason, READY};
@@ -14,9 +13,6 @@ use ichor_text::shell::Command;
 use super::{Advice, Advisor, revert_patch};
 use crate::objects::name_of;
 use crate::{Finding, Subject};
-
-/// How long a reachable machine may be unhealthy in an ordinary boot.
-const STARTUP: Duration = Duration::from_mins(2);
 
 /// The most patches for which the advice prints a command each.
 const MAX_CHOICES: usize = 3;
@@ -66,8 +62,7 @@ impl Advisor<'_> {
         }
         let has_booted = machine.installer_facts()?.boot_id != first.boot_id
             || record.is_some_and(|record| record.boot_id.is_some());
-        let is_stuck = repair::fault(machine)
-            .is_some_and(|fault| self.group.age(Some(&fault.last_transition_time)) >= STARTUP);
+        let is_stuck = repair::is_stuck(machine, |at| self.group.age(Some(at)), repair::WATCH);
         let is_unreachable = machine.ready_reason() == Some(MachineReadyReason::NodeUnreachable);
         // Without an upgrade, the advice for a loss already names the patches.
         let has_loss =

@@ -314,6 +314,10 @@ Some(Ready::IdentityMismatch) => self.run(
             Some(ConfigurationReason::RebootPending)
                 if let Some(risk) = self.group.staged_damage(machine, &self.group.machines) =>
             {
+                // Only the damaged machine needs action.
+                if !risk.is_staged {
+                    return Advice::note(format!("{risk}."));
+                }
                 let text = format!("{risk}. To see how to undo that change:");
                 self.run(text, ichor("why", risk.damaged))
             }
@@ -343,6 +347,10 @@ Some(Ready::IdentityMismatch) => self.run(
                     format!("Correct or delete TalosConfigPatch {patch}. If the patch did not cause the failure, retry the same value:"),
                     ichor("resume", &format!("tcp/{patch}")),
                 ),
+            Some(ConfigurationReason::Refused) if machine.failed_trial().is_some() => self.run(
+                "If the removal did not cause the failure, retry it:",
+                ichor("resume", name_of(&machine.metadata)),
+            ),
             Some(ConfigurationReason::Refused)
                 if machine.held_changes().iter()
                     .any(|held| held.map == "ExtensionServiceConfig" && held.value.is_none()) =>

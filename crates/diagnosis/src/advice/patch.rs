@@ -21,6 +21,7 @@ pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> 
         let mut held = machine.held_changes().iter();
         held_for_data(machine, held.find(|change| change.patch == name), here)
     };
+    let members = Vec::from_iter(all);
     let advice = match parsed {
         Some(PatchReason::Applied) => None,
         _ if current.is_none() => Some((
@@ -28,16 +29,16 @@ pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> 
             Command::new("kubectl ichor doctor"),
         )),
         Some(PatchReason::RebootPending)
-            if let Some(risk) = all
+            if let Some(risk) = members
                 .iter()
-                .find_map(|own| staged_damage(own, all, |_| false)) =>
+                .find_map(|m| staged_damage(m, &members, None)) =>
         {
             let text = format!("{risk}. To see how to undo that change:");
             return Some(Advice::run(text, ichor("why", risk.damaged), here));
         }
         Some(PatchReason::RebootPending) => Some((
             "To reboot the machines that require it:",
-            reboot_command(&Vec::from_iter(all), |machine| {
+            reboot_command(&members, |machine| {
                 let mut pending = machines.iter().filter(|m| m.state != PatchState::Applied);
                 pending.any(|m| m.name == name_of(&machine.metadata))
             }),

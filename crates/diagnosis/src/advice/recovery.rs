@@ -132,11 +132,15 @@ impl Advisor<'_> {
     /// Warns of the machines whose next boot activates a value that has damaged `machine`.
     fn staged_elsewhere(&self, machine: &TalosMachine) -> Option<Advice> {
         let all = self.group.machines.iter();
-        let exposed = all.filter(|other| self.group.staged_damage(other, &[machine]).is_some());
+        let exposed = all.filter(|other| {
+            self.group
+                .staged_damage(other, &[machine])
+                .is_some_and(|risk| risk.is_staged)
+        });
         let names: Vec<_> = exposed.map(|other| name_of(&other.metadata)).collect();
         names.first()?;
         Some(Advice::note(format!(
-            "The same change is staged on {}. Until you undo it, the next boot there activates it, also after a power failure.",
+            "The same change is staged on {}. The agent unstages it if the loss lasts. Until then, a boot there activates it, also after a power failure.",
             abridged(&names, 5)
         )))
     }

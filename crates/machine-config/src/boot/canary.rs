@@ -16,8 +16,10 @@ use ichor_rules::availability::is_off;
 use ichor_rules::count::{counts_as_approved, recorded_as_no_voter};
 use ichor_rules::unique::is_of_one_cluster;
 use ichor_text::shell::Command;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
+use super::damage::damage_of;
 use super::{in_flight, is_reverting, is_superseded, last_working};
 use crate::record::read_record;
 use crate::wanted::withhold;
@@ -32,6 +34,8 @@ pub struct Reboots {
     pub overridden: Vec<String>,
     /// Whether an upgrade is due, so that nothing new is staged.
     pub upgrade_due: bool,
+    /// The current time, which tells a lasting loss from the recovery after a reboot.
+    pub now: Option<Time>,
 }
 
 impl Reboots {
@@ -118,6 +122,8 @@ pub enum Hold {
     NoRedundancy,
     /// The named machine holds an unproven change.
     Canary(String),
+    /// The named machine has booted with the change, and has not recovered.
+    Damaged(String),
     /// The named machine becomes the canary, because a rolling reboot reaches it first.
     RebootsFirst(String),
     /// An upgrade is due. The change is staged after it.
@@ -162,7 +168,9 @@ pub fn gate(
             withhold(&mut gated.wanted, &entry, &planned, last_working);
         }
         gated.pending.extend_from_slice(group);
-        gated.hold = Some(hold);
+        if !matches!(gated.hold, Some(Hold::Damaged(_))) {
+            gated.hold = Some(hold);
+        }
     }
     gated
 }
@@ -195,14 +203,17 @@ pub fn hold(
             return Some(Hold::NoRedundancy);
         }
     }
+    let damage = damage_of(group, machine, all, reboots.now.as_ref());
+    if let Some(damage) = damage.filter(|damage| damage.must_unstage) {
+        return Some(Hold::Damaged(damage.damaged.to_owned()));
+    }
     if is_proven(group, machine, all) {
         return None;
     }
-    let titles = group.iter().map(|change| title(&change.map, &change.key));
     // A correction starts where workloads or pulls are lost, because any other reboot would wait for that loss.
     let failing = peers(machine, all)
         .filter(|peer| has_lost_workloads_to(group, peer) || has_lost_pulls_to(group, peer));
-    if !(undoes(machine, titles) || has_lost_workloads_to(group, machine))
+    if !is_correction(group, machine)
         && let Some(canary) = booted_with(group, machine, all).chain(failing).next()
     {
         return Some(Hold::Canary(canary.name_any()));
@@ -269,6 +280,12 @@ pub fn is_recovering_from(group: &[BootChange], machine: &TalosMachine) -> bool 
                 && !record.skipped
                 && titles.any(|title| record.entries.contains(&title))
         })
+}
+
+/// Whether `group` edits only the settings that may have damaged `machine`.
+pub(super) fn is_correction(group: &[BootChange], machine: &TalosMachine) -> bool {
+    let titles = group.iter().map(|change| title(&change.map, &change.key));
+    undoes(machine, titles) || has_lost_workloads_to(group, machine)
 }
 
 fn has_lost_workloads_to(group: &[BootChange], machine: &TalosMachine) -> bool {

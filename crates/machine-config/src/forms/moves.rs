@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ichor_api::TalosMachine;
 use ichor_text::{abridged, printable};
 
-use super::settings::{in_effect, replaced_by};
+use super::settings::{has_replacement, in_effect, replaced_by};
 use super::table::{RULES, Rule};
 use crate::config::Config;
 use crate::entry::is_within;
@@ -25,7 +25,7 @@ pub enum Loss {
     #[error("the API server cannot start from KubeAPIServerConfig without {}. Add to the patch what is missing, as in deploy/examples/moves/api-server.yaml", .0.join(" and "))]
     Unstartable(Vec<&'static str>),
     /// These settings would no longer be in effect.
-    #[error("the move to the other form would drop {}. Set the same in the new form. To accept a loss, add its path to spec.allow", printable(&abridged(.0, NAMED)))]
+    #[error("the move to the other form would drop {}. Set the same in the new form{}. To accept a loss, add its path to spec.allow", printable(&abridged(.0, NAMED)), if .0.iter().any(|path| path.contains(".oidc-")) { ", and OIDC as jwt in KubeAuthenticationConfig" } else { "" })]
     Settings(Vec<String>),
 }
 
@@ -110,12 +110,24 @@ pub(crate) fn loss<'p>(
     let before = patched(before.clone(), others, machine, seal, |_| true);
     let [old, new] = [&before, after].map(|c| in_effect(c, machine.is_control_plane()));
     let scope: Vec<_> = rules.into_iter().flat_map(Rule::scope).collect();
-    let lost = old.difference(&new).filter(|path| {
+    let mut lost = old.lost_in(&new);
+    lost.retain(|path| {
         let mut allowed = all.iter().flat_map(|parsed| &parsed.patch.spec.allow);
         scope.iter().any(|moved| is_within(path, moved))
             && !allowed.any(|name| is_within(path, name))
+            && !has_replacement(after, path)
     });
-    let lost: Vec<_> = lost.cloned().collect();
+    // A plugin that is missing stands for its settings.
+    let is_outermost = |path: &&&String| {
+        !lost
+            .iter()
+            .any(|other| other != *path && is_within(path, other))
+    };
+    let lost: Vec<_> = lost
+        .iter()
+        .filter(is_outermost)
+        .map(|&path| path.clone())
+        .collect();
     (!lost.is_empty()).then_some((Loss::Settings(lost), movers))
 }
 

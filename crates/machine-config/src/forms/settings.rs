@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use crate::config::Config;
 use crate::entry::is_within;
-use crate::network::{items, texts};
+use crate::network::items;
 use crate::risk::{covers, table::IMAGES};
 use crate::schema::{self, LEGACY, Shape, Type};
 
@@ -94,7 +94,7 @@ const DEFAULTS: [(&str, &str); 6] = [
     ("machine.features.kubePrism.port", "7445"),
 ];
 
-/// Paths without an effect, guarded paths that both forms require, and paths that [`supplied`] reads.
+/// Paths without an effect, guarded paths that both forms require, and paths that are read separately.
 const SKIPPED: &str = "cluster.allowSchedulingOnControlPlanes cluster.allowSchedulingOnMasters \
     cluster.apiServer.admissionControl cluster.apiServer.authorizationConfig \
     cluster.apiServer.auditPolicy.apiVersion cluster.apiServer.auditPolicy.kind \
@@ -127,7 +127,7 @@ fn field_of(path: &str) -> Option<String> {
     Some(whole.trim_start_matches('.').to_owned())
 }
 
-/// Adds each setting in `value`, which is at `path`. A list counts as one setting.
+/// Adds each setting in `value`, which is at `path`. A list is one setting.
 fn collect(ty: &Type, path: &str, value: &Value, found: &mut Vec<(String, Value)>) {
     if let Value::Object(fields) = value {
         for (key, value) in fields {
@@ -144,8 +144,59 @@ fn collect(ty: &Type, path: &str, value: &Value, found: &mut Vec<(String, Value)
     }
 }
 
-/// The settings of `config` that differ from what Talos does without them.
-pub(super) fn in_effect(config: &Config, is_control_plane: bool) -> BTreeSet<String> {
+/// The settings of a configuration that differ from what Talos does without them.
+pub(super) struct Settings {
+    paths: BTreeSet<String>,
+    /// The settings that are written out, with their values.
+    values: Vec<(String, Value)>,
+}
+
+/// The strings, numbers and booleans in `value`. The two forms often wrap them differently.
+fn leaves(value: &Value) -> Vec<&Value> {
+    match value {
+        Value::Array(list) => list.iter().flat_map(leaves).collect(),
+        Value::Object(fields) => fields.values().flat_map(leaves).collect(),
+        scalar => vec![scalar],
+    }
+}
+
+impl Settings {
+    /// The settings that `new` lacks, and the lists of which `new` lacks an item. Another value is no loss.
+    pub fn lost_in<'s>(&'s self, new: &'s Self) -> BTreeSet<&'s String> {
+        let lists = self.values.iter().filter(|(_, value)| value.is_array());
+        let shortened = lists.filter(|(path, list)| {
+            let kept = new.values.iter().filter(|(other, _)| other == path);
+            let kept: Vec<_> = kept.flat_map(|(_, value)| leaves(value)).collect();
+            leaves(list).iter().any(|item| !kept.contains(item))
+        });
+        let missing = self.paths.difference(&new.paths);
+        missing.chain(shortened.map(|(path, _)| path)).collect()
+    }
+}
+
+/// Whether `path` is an argument of the API server for which `config` has the document that Talos requires instead.
+pub(super) fn has_replacement(config: &Config, path: &str) -> bool {
+    let Some(argument) = path.strip_prefix("cluster.apiServer.extraArgs.") else {
+        return false;
+    };
+    let authentication = config.field("KubeAuthenticationConfig", "configuration");
+    let mut authorizers = config
+        .iter()
+        .filter(|(document, _)| document.map == "KubeAuthorizerConfig");
+    match argument {
+        _ if argument.starts_with("oidc-") || argument == "authentication-config" => {
+            authentication.is_some_and(|all| all["jwt"].get(0).is_some())
+        }
+        _ if argument.starts_with("authorization-webhook-") => {
+            authorizers.any(|(_, content)| content["type"] == "Webhook")
+        }
+        "anonymous-auth" => authentication.is_some(),
+        "authorization-mode" => authorizers.next().is_some(),
+        _ => false,
+    }
+}
+
+pub(super) fn in_effect(config: &Config, is_control_plane: bool) -> Settings {
     let mut written = Vec::new();
     for (document, content) in config.iter() {
         let ty = schema::newest().child(&document.map);
@@ -160,18 +211,25 @@ pub(super) fn in_effect(config: &Config, is_control_plane: bool) -> BTreeSet<Str
             .split(['/', '[', ']'])
             .any(|part| part == host || part.starts_with(&format!("{host}:")))
     };
-    let counts = |(field, value): &(String, Value)| {
+    written.retain_mut(|(field, value)| {
+        if let Some(names) = value
+            .as_array_mut()
+            .filter(|_| field == "cluster.apiServer.certSANs")
+        {
+            names.retain(|name| !name.as_str().is_some_and(is_endpoint));
+            return !names.is_empty();
+        }
         !(covers(SKIPPED, field)
             || covers(IMAGES, field)
-            || DEFAULTS.contains(&(field, &value.to_string()))
-            || (field == "cluster.apiServer.certSANs" && texts(value).all(is_endpoint)))
-    };
-    let mut all: BTreeSet<_> = written
-        .into_iter()
-        .filter(counts)
-        .map(|(field, _)| field)
-        .collect();
+            || DEFAULTS.contains(&(field, &value.to_string())))
+    });
     let kinds: BTreeSet<_> = config.documents().into_iter().map(|d| d.map).collect();
+    if is_control_plane {
+        add_plugins(config, &kinds, &mut written);
+    } else {
+        written.retain(|(field, _)| !is_within(field, "cluster.network.cni"));
+    }
+    let mut all: BTreeSet<_> = written.iter().map(|(field, _)| field.clone()).collect();
     let implied = IMPLIED.iter().filter(|(kind, _)| kinds.contains(*kind));
     all.extend(implied.map(|(_, field)| (*field).to_owned()));
     let discovery = config
@@ -180,36 +238,56 @@ pub(super) fn in_effect(config: &Config, is_control_plane: bool) -> BTreeSet<Str
     if discovery["enabled"] == true && discovery["registries"]["kubernetes"]["disabled"] != true {
         all.insert("cluster.discovery.registries.kubernetes".to_owned());
     }
-    if !is_control_plane {
-        all.retain(|field| !is_within(field, "cluster.network.cni"));
-        return all;
+    if is_control_plane {
+        all.extend(supplied(config, &kinds));
+        if !all.contains(&format!("machine.nodeTaints.{ROLE}")) {
+            all.insert(SCHEDULING.to_owned());
+        }
+    } else {
+        all.remove(FLANNEL);
     }
-    all.extend(supplied(config, &kinds));
-    if !all.contains(&format!("machine.nodeTaints.{ROLE}")) {
-        all.insert(SCHEDULING.to_owned());
+    Settings {
+        paths: all,
+        values: written,
     }
-    all
 }
 
-/// A control plane's admission plugins and authorizers, and what Talos adds to its v1alpha1 fields.
-fn supplied(config: &Config, kinds: &BTreeSet<String>) -> Vec<String> {
-    let field = |path| config.field(LEGACY, path).unwrap_or(&Value::Null);
-    let mut all = Vec::new();
-    for (kind, list) in [
-        ("KubeAdmissionControlConfig", ADMISSION),
-        ("KubeAuthorizerConfig", AUTHORIZERS),
+/// Adds each admission plugin and authorizer, and the settings in its configuration.
+fn add_plugins(config: &Config, kinds: &BTreeSet<String>, found: &mut Vec<(String, Value)>) {
+    for (kind, list, member) in [
+        ("KubeAdmissionControlConfig", ADMISSION, "configuration"),
+        ("KubeAuthorizerConfig", AUTHORIZERS, "webhook"),
     ] {
         let documents = config.iter().filter(|(document, _)| document.map == kind);
         let documents = documents.map(|(document, content)| (document.key, content));
         // One document hides the whole list.
-        let listed = items(field(list)).filter(|_| !kinds.contains(kind));
+        let listed = config.field(LEGACY, list).filter(|_| !kinds.contains(kind));
+        let listed = listed.into_iter().flat_map(items);
         let listed =
             listed.map(|item| (item["name"].as_str().unwrap_or_default().to_owned(), item));
-        all.extend(documents.chain(listed).map(|(name, item)| {
+        for (name, item) in documents.chain(listed) {
             let built_in = item["type"].as_str().filter(|ty| *ty != "Webhook");
-            format!("{list}.{}", built_in.unwrap_or(&name))
-        }));
+            let path = format!("{list}.{}", built_in.unwrap_or(&name));
+            let ty = schema::newest().child(kind).child(member);
+            for (key, value) in item[member].as_object().into_iter().flatten() {
+                if !["apiVersion", "kind"].contains(&key.as_str()) {
+                    collect(
+                        ty.child(key),
+                        &format!("{LEGACY}.{path}.{key}"),
+                        value,
+                        found,
+                    );
+                }
+            }
+            found.push((path, Value::Null));
+        }
     }
+}
+
+/// What Talos adds to the v1alpha1 fields of a control plane.
+fn supplied(config: &Config, kinds: &BTreeSet<String>) -> Vec<String> {
+    let field = |path| config.field(LEGACY, path).unwrap_or(&Value::Null);
+    let mut all = Vec::new();
     if !kinds.contains("KubeAPIServerConfig") {
         all.extend(["Node", "RBAC"].map(|ty| format!("{AUTHORIZERS}.{ty}")));
     }

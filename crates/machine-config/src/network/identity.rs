@@ -98,8 +98,8 @@ pub(crate) fn of(config: &Config) -> BTreeSet<Identity> {
     let addresses = links
         .flat_map(mtu::addresses)
         .filter(|address| match address {
-            IpAddr::V4(v4) => !v4.is_link_local() && !v4.is_loopback(),
-            IpAddr::V6(v6) => !v6.is_unicast_link_local() && !v6.is_loopback(),
+            IpAddr::V4(v4) => !v4.is_link_local(),
+            IpAddr::V6(v6) => !v6.is_unicast_link_local(),
         });
     let name = config.field("HostnameConfig", "hostname");
     let name = name.or(config.field(LEGACY, "machine.network.hostname"));

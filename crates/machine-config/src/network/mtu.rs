@@ -3,12 +3,15 @@
 
 use std::net::IpAddr;
 
+use ichor_api::TalosMachine;
 use serde_json::Value;
 
-use super::{Surroundings, items, texts};
+use super::{Host, Surroundings, items, texts};
+use crate::ParsedPatch;
 use crate::config::Config;
 use crate::risk::covers;
 use crate::schema::LEGACY;
+use crate::wanted::{patched, reaching};
 
 /// The MTU that every Ethernet network carries.
 const STANDARD: u64 = 1500;
@@ -38,6 +41,16 @@ pub fn is_part(map: &str) -> bool {
 pub(crate) fn is_jumbo(value: &Value) -> bool {
     let mut nested = items(value).chain(items(&value["vlans"]));
     value["mtu"].as_u64() > Some(STANDARD) || nested.any(is_jumbo)
+}
+
+/// Whether `patches` give jumbo frames to a link that may have the address of `machine`.
+pub fn may_be_raised(patches: &[ParsedPatch], machine: &TalosMachine) -> bool {
+    let reaching = reaching(patches, machine).into_iter();
+    let links = settings(&patched(Config::blank(), reaching, machine, None, is_part));
+    let host = Host::of(machine);
+    links
+        .iter()
+        .any(|link| link.mtu > STANDARD && link.may_have_address_of(&host))
 }
 
 /// The static addresses of a link, in either form.
@@ -78,6 +91,10 @@ impl Setting {
             parents: parents.map(str::to_owned).chain(selected).collect(),
             absorbs: link.get("vlanID").or(link.get("vlanId")).is_none(),
         }
+    }
+
+    fn may_have_address_of(&self, host: &Host) -> bool {
+        self.addresses.is_empty() || self.addresses.iter().any(|a| host.addresses.contains(a))
     }
 
     fn is_among(&self, names: &[String]) -> bool {
@@ -165,11 +182,7 @@ pub(crate) fn is_raised(new: &Config, accepted: [&Config; 2], around: &Surroundi
         let is_vague =
             link.names.is_empty() || link.names.iter().chain(&link.parents).any(is_new_alias);
         let is_on_path = if is_vague {
-            link.addresses.is_empty()
-                || link
-                    .addresses
-                    .iter()
-                    .any(|a| around.host.addresses.contains(a))
+            link.may_have_address_of(&around.host)
         } else {
             link.is_among(&path)
         };

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use ichor_api::recovery::{LossKind, Recovery};
+use ichor_rollout::stored::map_of;
 use serde_json::Value;
 
-use crate::Entry;
 use crate::config::Config;
 use crate::risk::{covers, table};
 use crate::schema::LEGACY;
@@ -19,21 +20,30 @@ pub fn can_set_proxy(map: &str) -> bool {
     covers(table::ENVIRONMENT, map)
 }
 
-/// The parts of the registry settings `value` that containerd may read only when it starts.
-pub(crate) fn read_at_start<'v>(
-    entry: &Entry,
-    value: Option<&'v Value>,
-) -> Vec<(&'v str, &'v Value)> {
-    if entry.is_document() {
-        return Vec::from_iter(value.map(|document| ("", document)));
-    }
-    let hosts = value
-        .and_then(|value| value["config"].as_object())
-        .into_iter()
-        .flatten();
-    hosts
-        .filter_map(|(host, settings)| Some((host.as_str(), settings.get("auth")?)))
-        .collect()
+/// Whether the environment in `config` has a proxy.
+pub fn has_proxy(config: &str) -> bool {
+    Config::parse(config).is_some_and(|config| {
+        let environments = [(LEGACY, "machine.env"), ("EnvironmentConfig", "variables")];
+        let mut all = environments
+            .iter()
+            .filter_map(|(kind, path)| config.field(kind, path));
+        all.any(sets_proxy)
+    })
+}
+
+/// Whether `value` has a variable such as `https_proxy`.
+pub(crate) fn sets_proxy(value: &Value) -> bool {
+    value.to_string().to_lowercase().contains("_proxy\":")
+}
+
+/// Whether the entry `title` can have caused the losses in `record`. A registry responded just before
+/// its settings or the proxy changed, so no other entry explains a failed pull.
+pub fn can_explain(record: &Recovery, title: &str) -> bool {
+    let has_other_loss = record
+        .losses
+        .iter()
+        .any(|loss| loss.kind != LossKind::ImagePull);
+    has_other_loss || is_part(map_of(title)) || can_set_proxy(map_of(title))
 }
 
 /// A change of mirrors, credentials or trusted certificates.
@@ -42,6 +52,8 @@ pub struct RegistryChange {
     pub hosts: BTreeSet<String>,
     /// The image of the kubelet, which no pod names.
     pub kubelet_image: Option<String>,
+    /// Whether the machine asks Talos' image cache first, whose "not found" hides most other errors.
+    pub has_image_cache: bool,
     settings: Vec<(String, Value)>,
 }
 
@@ -51,6 +63,7 @@ impl RegistryChange {
         Self {
             hosts: ["*".to_owned()].into(),
             kubelet_image: Config::parse(config).as_ref().and_then(kubelet_image),
+            has_image_cache: false,
             settings: Vec::new(),
         }
     }
@@ -65,6 +78,7 @@ impl RegistryChange {
         (!hosts.is_empty()).then(|| Self {
             hosts,
             kubelet_image: kubelet_image(&before),
+            has_image_cache: has_image_cache(&after),
             settings: new,
         })
     }
@@ -81,6 +95,12 @@ impl RegistryChange {
             || (registry == "docker.io" && host.ends_with(".docker.io"))
             || self.settings.iter().any(is_mirror)
     }
+}
+
+fn has_image_cache(config: &Config) -> bool {
+    let enabled = config.field("ImageCacheConfig", "local.enabled");
+    let enabled = enabled.or(config.field(LEGACY, "machine.features.imageCache.localEnabled"));
+    enabled.is_some_and(|enabled| enabled == true)
 }
 
 fn kubelet_image(config: &Config) -> Option<String> {

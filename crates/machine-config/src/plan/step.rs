@@ -9,12 +9,13 @@ use ichor_api::machine::{ConfigurationEntry, PreviousValue};
 use serde_json::Value;
 
 use super::holds::{self, Held};
+use super::loaded::read_at_start;
 use super::node::{self, NodeChanges};
 use super::ownership::Ownership;
 use super::{files, left_behind};
 use crate::config::Config;
 use crate::data::volume_id;
-use crate::network::{mtu, registries};
+use crate::network::mtu;
 use crate::record::codec::{self, ABSENT, KeyError};
 use crate::record::slot::{Content, Store};
 use crate::record::{Record, applied, is_secret};
@@ -202,8 +203,7 @@ impl<'p> Planner<'p> {
             }
             let risk = risk::of_paths(&paths, self.store.context.talos_version);
             step.awaits_boot = risk.awaits_boot
-                && registries::read_at_start(entry, own.actual.get())
-                    != registries::read_at_start(entry, own.target.get());
+                && read_at_start(entry, own.actual.get()) != read_at_start(entry, own.target.get());
             let needs_boot = risk.class == Class::Reboot
                 || self.reloads_module(&own, old)
                 || (own.target.value.is_some()

@@ -171,7 +171,7 @@ pub const UNTESTED: [(&str, &str); 5] = [
         machine.kubelet.extraArgs.cluster-dns KubeletConfig.clusterDNS",
     ),
     (
-        "the canary tests an image pull; not checked: registries that the cluster does not use yet, and whether a mirror has every image",
+        "the canary tests an image pull; not checked: registries that the cluster does not use yet, and whether a mirror has the right path and every image",
         REGISTRIES,
     ),
     (
@@ -308,3 +308,22 @@ pub const POSSIBLY_SECRET: &str = "machine.files machine.env machine.pods machin
 pub const API_SERVER: &str = "cluster.apiServer cluster.controlPlane cluster.network KubeAPIServerConfig \
     KubeAdmissionControlConfig KubeAuditPolicyConfig KubeAuthenticationConfig KubeAuthorizerConfig \
     KubeClusterConfig KubeNetworkConfig KubeServiceAccountConfig";
+
+/// What a change restarts, for plans. The first match wins.
+pub const RESTARTED: [(&str, &str); 5] = [
+    ("the API server", API_SERVER),
+    (
+        "the kubelet",
+        "machine.kubelet machine.nodeTaints machine.features.kubePrism KubeCredentialProviderConfig \
+        KubeNodeConfig KubePrismConfig KubeletConfig",
+    ),
+    (
+        "the controller manager",
+        "cluster.controllerManager KubeControllerManagerConfig",
+    ),
+    ("the scheduler", "cluster.scheduler KubeSchedulerConfig"),
+    (
+        "containerd",
+        "machine.baseRuntimeSpecOverrides CRIBaseRuntimeSpecConfig CRICustomizationConfig",
+    ),
+];

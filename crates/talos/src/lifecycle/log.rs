@@ -34,6 +34,11 @@ impl InstallerLog {
         digest(&lines[lines.len().saturating_sub(CURSOR_LINES)..])
     }
 
+    /// The last line that names `image`. Talos also logs the errors of the pulls that it retries.
+    pub fn last_mention(&self, image: &str) -> Option<&str> {
+        self.0.lines().rfind(|line| line.contains(image))
+    }
+
     /// The latest run that the log still contains.
     pub fn last_run(&self) -> InstallerRun {
         last_run(&self.lines()).unwrap_or(InstallerRun::Unknown)

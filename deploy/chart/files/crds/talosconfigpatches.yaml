@@ -344,6 +344,12 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              observedSecretVersion:
+                description: >-
+                  The `metadata.resourceVersion` of the Secret in `spec.patchFrom` that this
+                  status describes.
+                nullable: true
+                type: string
               refused:
                 description: The number of machines on which the patch could not be applied.
                 format: int32

@@ -258,9 +258,26 @@ spec:
                     description: The boot in which the changes were applied.
                     type: string
                   entries:
-                    description: The names of the changed entries.
+                    description: The changed entries.
                     items:
-                      type: string
+                      description: An entry of which containerd still has an earlier value.
+                      properties:
+                        digest:
+                          description: >-
+                            A keyed digest of that value, if the value is known. A return to the value
+                            needs no reboot.
+                          nullable: true
+                          type: string
+                        key:
+                          description: The key or document name.
+                          type: string
+                        map:
+                          description: The field path or document kind.
+                          type: string
+                      required:
+                      - key
+                      - map
+                      type: object
                     type: array
                 required:
                 - bootID

@@ -6,6 +6,7 @@ use ichor_text::shell::Command;
 
 use super::{objects, patches, upgrade};
 use crate::client::resources::name_of;
+use crate::plan::upgrade::downtime_hold;
 use crate::view::check::{Effect, Step};
 
 pub struct Forecast<'r> {
@@ -89,32 +90,20 @@ impl<'r> Forecast<'r> {
     fn add_waits(&mut self, cluster: &Cluster<'_>, first: usize) {
         let (rollout, steps) = (cluster.new.rollout(), &self.steps[first..]);
         let is_held = rollout.paused && steps.iter().any(|step| step.effect != Effect::None);
-        let only = cluster
-            .machines
-            .iter()
-            .find(|(_, own)| own.is_control_plane());
+        // The input may lack some control planes.
+        let machines = cluster.machines.iter().map(|(_, machine)| machine);
         let only =
-            only.filter(|_| cluster.new.spec.control_plane.count == 1 && !rollout.allow_downtime);
-        let stops_api = only.is_some_and(|(_, own)| {
-            let reaches = |step: &&Step| {
-                step.machines
-                    .iter()
-                    .any(|name| name == name_of(&own.metadata))
-            };
-            let is_upgrade = |step: &Step| step.object == cluster.key.to_string();
-            steps
+            machines.filter(|m| m.is_control_plane() && cluster.new.spec.control_plane.count == 1);
+        let only: Vec<_> = only.map(|machine| name_of(&machine.metadata)).collect();
+        let stops = |name: &str| {
+            let mut reaching = steps
                 .iter()
-                .filter(reaches)
-                .any(|step| step.effect == Effect::Reboot || is_upgrade(step))
-        });
-        if stops_api {
-            let message = "the only control plane would be unavailable. To permit this, set spec.rollout.allowDowntime";
-            self.find(
-                Severity::Blocked,
-                cluster.key,
-                "/spec/rollout",
-                message.to_owned(),
-            );
+                .filter(|step| step.machines.iter().any(|m| m == name));
+            reaching
+                .any(|step| step.effect == Effect::Reboot || step.object == cluster.key.to_string())
+        };
+        if let Some(message) = downtime_hold(cluster.new, &only, stops) {
+            self.find(Severity::Blocked, cluster.key, "/spec/rollout", message);
         }
         if is_held {
             let message = "the restarts and reboots wait until you remove spec.rollout.paused";

@@ -118,10 +118,20 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
         .old
         .is_none_or(|old| old.installers() != new.installers())
         && !new.installers().is_empty();
-    if stand_in.is_some() && (has_new_installers || !plan.hops.is_empty()) {
+    let listed = cluster
+        .machines
+        .iter()
+        .filter(|(_, machine)| machine.is_control_plane());
+    let is_partial = i64::try_from(listed.count())
+        .is_ok_and(|listed| listed < new.spec.control_plane.count.into());
+    if is_partial && (has_new_installers || !plan.hops.is_empty()) {
+        let cause = match stand_in {
+            Some(_) => "has no approved control plane",
+            None => "lacks some control planes",
+        };
         forecast.unknown(
             key,
-            "which machines restart or reboot, because the input has no approved control plane",
+            &format!("which machines restart or reboot, because the input {cause}"),
         );
     }
     if plan.reboots() > 0 {

@@ -1,6 +1,7 @@
 //! `kubectl ichor config import`: converts the patches of other tools to TalosConfigPatches.
 
 mod directory;
+mod existing;
 
 use std::path::PathBuf;
 
@@ -11,7 +12,8 @@ use ichor_import::{Conversion, Error as ImportError, Layout, Manifests, Options}
 use ichor_text::{count, is_unprintable, printable};
 use serde_json::{Value, json};
 
-use self::directory::Directory;
+use self::directory::{Directory, Files};
+use self::existing::Existing;
 use super::files::create_all;
 use crate::args::complete::{complete_cluster, complete_machine};
 use crate::args::examples;
@@ -85,9 +87,9 @@ pub struct ImportArgs {
     pub secrets_file: Option<PathBuf>,
     /// The priority of the first patch
     ///
-    /// Each later patch for the same machines gets the next one
-    #[arg(long, value_name = "NUMBER", default_value_t = -100, allow_negative_numbers = true, value_parser = clap::value_parser!(i32).range(-1000..=1000))]
-    pub priority: i32,
+    /// Each later patch for the same machines gets the next one. Defaults to -100, or follows the imported patches in --output-dir
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true, value_parser = clap::value_parser!(i32).range(-1000..=1000))]
+    pub priority: Option<i32>,
     /// A prefix for the name of every generated object
     ///
     /// Use it to tell the objects from those of other imports
@@ -107,6 +109,13 @@ pub fn run(
 ) -> Result<u8, Error> {
     output::only(io.output, &output::DOCUMENTS, "config import")?;
     let directory = Directory::of(args, namespace)?;
+    let existing = directory
+        .as_ref()
+        .and_then(|directory| directory.existing.as_ref());
+    let taken = existing
+        .map(|existing| existing.names("TalosConfigPatch"))
+        .unwrap_or_default();
+    let priority = args.priority.or(existing.and_then(Existing::next_priority));
     let options = Options {
         files: &args.files,
         rendered: args.rendered.as_deref(),
@@ -118,9 +127,9 @@ pub fn run(
         env_files: &args.env_file,
         public: &args.public,
         against: args.against.as_deref(),
-        priority: args.priority,
+        priority: priority.unwrap_or(-100),
         prefix: args.prefix.as_deref(),
-        taken: directory.as_ref().map_or(&[], |existing| &existing.taken),
+        taken: &taken,
         partial: args.partial,
         layout: match directory {
             Some(_) => Layout::Directory,
@@ -152,19 +161,30 @@ pub fn run(
             count(checked, "machine configuration")
         ));
     }
-    let files = match &directory {
+    let Files {
+        new: files,
+        replaced,
+    } = match &directory {
         Some(directory) => directory.files(&mut manifests)?,
-        None => Vec::new(),
+        None => Files::default(),
     };
     let has_secrets = !manifests.secrets.is_empty();
     write_files(&mut manifests, &files, args, io)?;
+    if let Some((path, text)) = replaced {
+        std::fs::write(&path, text).map_err(|cause| {
+            let what = format!(
+                "the patches were written, but {} is unchanged: {cause}",
+                path.display()
+            );
+            super::files::failure(&what, "Add the new files in patches/ to its resources.")
+        })?;
+    }
     list(
         "In plain text. Check these for credentials before you commit the patches:",
         &manifests.plain_text,
         io,
     );
     if let Some(directory) = &directory {
-        directory.list_in_kustomization(&files)?;
         let secrets = args.secrets_file.as_deref().filter(|_| has_secrets);
         directory.report(&manifests, &files, secrets, io)?;
         return Ok(exit::DONE);

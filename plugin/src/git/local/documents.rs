@@ -104,14 +104,8 @@ pub fn read(path: &Path, io: &mut Io<'_>) -> Result<Documents, Error> {
         .map_err(|cause| unreadable(path, cause))
 }
 
-/// Reads a file.
-pub fn load(path: &Path) -> Result<Documents, Error> {
-    text(path)
-        .and_then(Documents::parse)
-        .map_err(|cause| unreadable(path, cause))
-}
-
-pub(super) fn text(path: &Path) -> Result<String, Unreadable> {
+/// Reads the text of a file.
+pub fn text(path: &Path) -> Result<String, Unreadable> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)?
         .take(MAX_BYTES)

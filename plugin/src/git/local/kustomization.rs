@@ -235,11 +235,12 @@ fn require_paths(place: &Place, file: &str, fields: &Value) -> Result<(), Error>
         .flatten()
         .filter_map(|own| own.as_str().or(own["path"].as_str()))
     {
-        let has_host = entry
-            .split_once('/')
-            .is_some_and(|(first, _)| first.contains('.') && !first.starts_with('.'));
-        let is_url_or_yaml = entry.contains(':') && entry.contains(['/', '@', ' ']);
-        let is_remote = has_host || is_url_or_yaml || entry.contains(['?', '\n']);
+        // Kustomize takes these forms for a URL, or for the address of a Git repository.
+        let is_remote = entry.contains("://")
+            || entry.to_lowercase().starts_with("github.com")
+            || entry
+                .split_once('@')
+                .is_some_and(|(_, host)| host.contains([':', '/']));
         let path = join(directory_of(file), entry).filter(|_| !is_remote);
         let is_missing = |path: &String| {
             let own = place.path(path);

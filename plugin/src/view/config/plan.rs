@@ -1,6 +1,10 @@
 //! Renders `config plan`: the machines that each patch reaches, and how each path is applied.
 
+use std::collections::BTreeSet;
+
+use ichor_machine_config::disruption::restarted;
 use ichor_machine_config::{Class, Entry, Risk};
+use ichor_rollout::stored::map_of;
 use ichor_text::{abridged, count};
 use serde::Serialize;
 
@@ -164,6 +168,15 @@ impl Patch {
             } else if self.warnings.is_empty() {
                 lines.push("  No setting applies to these machines.".to_owned());
             }
+            let restarting = group
+                .changes
+                .iter()
+                .filter(|c| c.restarts && c.action.is_sent());
+            let names: BTreeSet<_> = restarting.map(|c| restarted(map_of(&c.path))).collect();
+            if !names.is_empty() {
+                let names = Vec::from_iter(names).join(", ");
+                lines.push(format!("  Restarts: {names}."));
+            }
         }
         lines.extend(
             self.warnings
@@ -181,7 +194,7 @@ impl Report {
         let changes = groups
             .flat_map(|group| &group.changes)
             .filter(|own| which(own));
-        let paths: std::collections::BTreeSet<_> = changes.map(|own| own.path.as_str()).collect();
+        let paths: BTreeSet<_> = changes.map(|own| own.path.as_str()).collect();
         paths.into_iter().collect()
     }
 

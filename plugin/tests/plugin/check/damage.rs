@@ -1,8 +1,9 @@
 //! `check` passes nothing that it did not read, and keeps several clusters apart.
 
+use ichor_test_inputs::damage::damaged;
+use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
 
 use super::{FILES, Repository, assert_prints, patch};
 
@@ -65,6 +66,23 @@ fn two_clusters_with_the_same_machine_names_are_checked_separately() {
 }
 
 #[test]
+fn the_headline_gives_a_lower_bound_if_git_lacks_some_machines() {
+    let repository = Repository::new();
+    let machines = repository.read("machines.yaml");
+    let first = machines
+        .split("---\n")
+        .find(|machine| machine.contains("name: cp-1"));
+    repository.write("machines.yaml", first.unwrap());
+    repository.commit();
+    repository.edit("cluster.yaml", "version: v1.14.1", "version: v1.14.2");
+    assert_prints(
+        &repository.merge(),
+        0,
+        &["reboots at least 1 machine", "lacks some control planes"],
+    );
+}
+
+#[test]
 fn an_unlisted_file_and_an_unknown_machine_are_named() {
     let repository = with_kustomization();
     repository.write(
@@ -82,33 +100,19 @@ fn an_unlisted_file_and_an_unknown_machine_are_named() {
     assert!(!ran.out.contains("spec.upgrades.backup"), "{ran:?}");
 }
 
-/// Deletes, repeats or inserts characters at random. Kustomize is the reference.
+/// The shard `check` has more cases, and also compares them with an API server.
 #[test]
 fn a_damaged_file_that_kustomize_refuses_never_passes() {
     let repository = with_kustomization();
-    let seeds = if std::env::var_os("ICHOR_LONG").is_some() {
-        2000
-    } else {
-        25
-    };
+    let seeds = 25;
     let mut refused = 0;
     for seed in 0..seeds {
         let mut random = StdRng::seed_from_u64(seed);
         let file = *[FILES[0], FILES[1], FILES[2], "kustomization.yaml"]
             .choose(&mut random)
             .unwrap();
-        let (original, mut text) = (repository.read(file), repository.read(file));
-        for _ in 0..random.random_range(1..4) {
-            let at = random.random_range(0..text.len());
-            let parts = [
-                "", " ", "\t", "\n", ":", ": ", "- ", "'", "\"", "*a", "&a ", "[", "}", "0",
-                "---\n",
-            ];
-            text.replace_range(
-                at..at + random.random_range(0..2),
-                parts.choose(&mut random).unwrap(),
-            );
-        }
+        let original = repository.read(file);
+        let text = damaged(&original, &mut random);
         repository.write(file, &text);
         let mut kustomize =
             std::process::Command::new(format!("{}/kubectl", ichor_git_hosts::kubectl()));

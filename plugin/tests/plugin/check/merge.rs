@@ -162,7 +162,7 @@ fn a_patch_restarts_or_reboots_the_machines_that_it_reaches_or_leaves() {
     assert_prints(
         &repository.check("--from HEAD"),
         0,
-        &["This merge reboots 1 machine, and has effects"],
+        &["This merge reboots at least 1 machine, and has effects"],
     );
     repository.commit();
 

@@ -348,7 +348,7 @@ fn one_name_for_several_machines_is_reported() {
     assert_fails(&ran, &["first.yaml", "sets a host name", "FILE=MACHINE"]);
     files.succeed("config import DIR/first.yaml=cp-1 --of demo --output-dir DIR/out");
     let ran = files.run("config import DIR/omni.yaml --of other --output-dir DIR/out");
-    assert_fails(&ran, &["does not list TalosCluster other"]);
+    assert_fails(&ran, &["has no TalosCluster other"]);
 }
 
 #[test]

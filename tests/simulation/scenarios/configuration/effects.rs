@@ -6,7 +6,10 @@ use serde_json::json;
 
 use super::fixture::on_cluster;
 use super::late_damage::{MACHINES, plans, rule};
-use super::{allow, create, create_from_secret, delete, document, having, replace, until};
+use super::{
+    WORKERS, allow, create, create_from_secret, delete, document, having, replace, until,
+    until_unpatched,
+};
 use crate::clock;
 use crate::scenarios::steps::{assert_mentions, on_workers, prints, without_workers};
 use crate::world::Topology::{AllPurpose, Single};
@@ -58,9 +61,28 @@ fn the_host_name_of_one_machine_stays_there_even_when_another_joins() {
         clock::minutes(15).await;
         world.declare("cp-4", false);
         clock::minutes(1).await;
-        world.types("kubectl ichor approve cp-4 --yes").await;
+        prints(
+            world,
+            "kubectl ichor approve cp-4 --yes",
+            4,
+            &["[sharedIdentity]"],
+        )
+        .await;
         clock::minutes(10).await;
         assert_eq!(having(world, "hostname: cp-1"), ["cp-1"]);
+        prints(
+            world,
+            "kubectl ichor why cp-4",
+            4,
+            &["TalosConfigPatch name", "[sharedIdentity]"],
+        )
+        .await;
+        world.edit(
+            crate::api::resources::PATCH,
+            "name",
+            json!({"spec": {"target": {"role": null, "machines": ["cp-1"]}}}),
+        );
+        crate::scenarios::steps::joined(world, "cp-4").await;
     });
 }
 
@@ -122,66 +144,49 @@ fn a_move_of_the_api_server_waits_for_its_companions_and_for_pod_security() {
             assert!(world.trials().is_empty() && having(world, "kind: Kube").is_empty());
         }
         replace(world, "move", &whole);
+        world
+            .until(10, "the trial", || !world.trials().is_empty())
+            .await;
         until(world, "move", "Applied").await;
         assert_eq!(having(world, "KubeAdmissionControlConfig"), ["cp-1"]);
         delete(world, "move");
-        world.settle().await;
+        until_unpatched(world).await;
         assert_eq!(having(world, "admissionControl"), ["cp-1"]);
     });
 }
 
 #[test]
-fn a_setting_that_containerd_reads_at_its_start_is_applied_and_needs_a_reboot() {
-    let roots = document("TrustedRootsConfig", "name: ca\ncertificates: abc");
-    let login = document(
-        "RegistryAuthConfig",
-        "name: ghcr.io\nusername: abc\npassword: abc",
-    );
-    for (version, text, needs_reboot) in [
-        (V1_14, &roots, true),
-        (V1_13, &login, true),
-        (V1_14, &login, false),
-    ] {
-        on_cluster(AllPurpose, 3, version, async |world| {
-            create_from_secret(world, "pulls", text);
-            if needs_reboot {
-                until(world, "pulls", "RebootPending").await;
-                assert_eq!(having(world, "abc").len(), 3);
-                let nodes = world.sim.nodes().iter();
-                assert!(nodes.into_iter().all(|m| m.active_config() == m.config()));
-                world.types("kubectl ichor reboot --pending -w").await;
-            }
-            until(world, "pulls", "Applied").await;
-            assert_eq!(
-                world.calls("Reboot").len(),
-                if needs_reboot { 3 } else { 0 }
-            );
-
-            world.edit_cluster(json!({"configuration": {"reboots": "Automatic"}}));
-            delete(world, "pulls");
-            clock::minutes(60).await;
-            assert_eq!(
-                world.calls("Reboot").len(),
-                if needs_reboot { 6 } else { 0 }
-            );
-            prints(world, WHY, 0, &[]).await;
-        });
-    }
+fn with_consent_a_taken_address_and_a_closed_api_port_do_their_damage() {
+    on_cluster(Single, 2, V1_14, async |world| {
+        let server = world.machine("cp-1").address();
+        let mistakes = [
+            ("worker-1", address(server), "sharedIdentity"),
+            (
+                "cp-1",
+                rule("api", "6443", &format!("{server}/32")),
+                "firewall.apiServer",
+            ),
+        ];
+        for ((target, patch, consent), worker) in mistakes.into_iter().zip(WORKERS) {
+            create(world, target, target, &patch);
+            assert_mentions(&until(world, target, "Refused").await, &[consent]);
+            allow(world, target, consent);
+            until(world, target, "Applied").await;
+            assert!(world.is_healthy(world.machine(worker)));
+            world.cut_power(worker).await;
+            world.restore_power(worker).await;
+            clock::minutes(5).await;
+            assert!(!world.is_healthy(world.machine(worker)));
+        }
+        assert_eq!(world.machine("worker-1").node_address(), server);
+    });
 }
 
 #[test]
-fn a_wrong_proxy_stays_on_its_canary() {
-    on_workers(3, async |world| {
-        let proxy = |host| format!("machine: {{env: {{https_proxy: 'http://{host}:3128'}}}}");
-        world.edit_cluster(json!({"configuration": {"reboots": "Automatic"}}));
-        create(world, "proxy", "worker", &proxy("203.0.113.5"));
-        clock::minutes(40).await;
-        assert_eq!(having(world, "203.0.113.5").len(), 1);
-        prints(world, WHY, 4, &["cannot pull images", "machine.env"]).await;
-        replace(world, "proxy", &proxy("proxy.example"));
-        clock::minutes(15).await;
-        until(world, "proxy", "Applied").await;
-        assert_eq!(having(world, "proxy.example").len(), 3);
+fn a_plan_names_what_restarts() {
+    on_cluster(Single, 0, V1_13, async |world| {
+        let patch = "machine: {kubelet: {extraArgs: {v: '1'}}}\ncluster: {scheduler: {extraArgs: {v: '1'}}}";
+        plans(world, patch, &["Restarts: the kubelet, the scheduler."]).await;
     });
 }
 

@@ -127,7 +127,12 @@ fn jumbo_frames_need_consent_unless_the_machine_has_them() {
             format!("{}---\n{}", first.config(), link(9000)),
             ApplyMode::Now,
         );
-        plans(world, &link(9000), &["refused without mtu in spec.allow"]).await;
+        plans(
+            world,
+            &link(9000),
+            &["Held", "refused without mtu in spec.allow"],
+        )
+        .await;
         world.create(
             PATCH,
             "adopted",

@@ -491,6 +491,50 @@ fn a_repair_whose_trial_fails_can_be_resumed() {
 }
 
 #[test]
+fn a_removal_whose_trial_fails_can_be_resumed() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        super::fixture::pin_agents(world).await;
+        create(world, "net", "cp-2", &Class::Network.patch("harmless"));
+        create(world, "other", "cp-2", &Class::Live.patch("kept"));
+        until(world, "net", "Applied").await;
+        let node = world.machine("cp-2");
+        world.faults().hung_boots.insert(node.now().boot_id);
+        clock::minutes(3).await;
+        delete(world, "net");
+        super::until_not_applied(world, "cp-2", "Refused").await;
+        assert_mentions(&world.follow_advice("Refused").await, &["resume cp-2"]);
+        world.until(5, "the trial", || node.is_on_trial()).await;
+        world.faults().hung_boots.clear();
+        until_repaired(world, "cp-2", "harmless").await;
+    });
+}
+
+#[test]
+fn an_edit_of_a_damaging_firewall_is_checked_again() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        world.faults().network_fails_with = Some("8472");
+        create(
+            world,
+            "net",
+            "controlplane",
+            &rule("etcd", "2379-2380, 8472", MACHINES),
+        );
+        world
+            .until(20, "the loss", || {
+                super::CONTROL_PLANES
+                    .iter()
+                    .any(|name| machine(world, name).damage().is_some())
+            })
+            .await;
+        replace(world, "net", &rule("etcd", "2379-2380", NOBODY));
+        clock::minutes(15).await;
+        assert_eq!((having(world, NOBODY).len(), world.trials().len()), (0, 1));
+        replace(world, "net", &rule("etcd", "2379-2380", MACHINES));
+        until(world, "net", "Applied").await;
+    });
+}
+
+#[test]
 fn the_trial_of_a_late_repair_is_not_reported_as_overdue() {
     on_cluster(AllPurpose, 0, V1_14, async |world| {
         create(world, "net", "cp-2", &Class::Network.patch("harmless"));

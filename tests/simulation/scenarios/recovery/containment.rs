@@ -7,7 +7,6 @@ use crate::api::resources::{MACHINE, OPERATION, PATCH};
 use crate::cases::procedures::remove;
 use crate::clock;
 use crate::scenarios::alerts::{alerts, set_check};
-use crate::scenarios::operations::reboot_all;
 use crate::scenarios::steps::{bind_local_volume, delete, on_workers, orphan_osd, prints};
 use crate::world::Topology::AllPurpose;
 use crate::world::World;
@@ -242,73 +241,5 @@ fn a_live_value_is_a_possible_cause_on_every_unproven_machine() {
             record(world, "worker-2")["entries"],
             json!(["machine.sysctls[user.later]"])
         );
-    });
-}
-
-/// Proves a boot-time value on its canary. Returns the two other workers, which have then staged it.
-async fn stage_proven_value(world: &World) -> [String; 2] {
-    let patch = json!({"machine": {"env": {"BOOT_bad": "1"}}});
-    world.create_patch("bad", "worker", &patch);
-    clock::minutes(1).await;
-    let mut workers = ["worker-1", "worker-2", "worker-3"].map(str::to_owned);
-    workers.sort_by_key(|name| world.machine(name).config().contains("BOOT_bad"));
-    let [second, third, canary] = workers;
-    world
-        .types(&format!("kubectl ichor reboot {canary} -w"))
-        .await;
-    clock::minutes(8).await;
-    assert_eq!(configured_with(world, "BOOT_bad"), 3);
-    [second, third]
-}
-
-/// Whether `command` warns of the next boot of the second machine, because of the first.
-async fn warns(world: &World, command: &str, [damaged, staged]: &[String; 2]) -> bool {
-    let output = world.run_command(&format!("kubectl ichor {command}")).await;
-    let words: Vec<_> = output.stdout.split_whitespace().collect();
-    words.join(" ").contains(&format!(
-        "The next boot of {staged} activates the change to machine.env from which {damaged} has not recovered"
-    ))
-}
-
-#[test]
-fn a_staged_value_that_damages_a_machine_after_its_canary_is_named_before_the_next_boot() {
-    on_workers(3, async |world| {
-        let names @ [damaged, staged] = &stage_proven_value(world).await;
-        let plan = format!("plan reboot {staged}");
-        assert!(!warns(world, &plan, names).await);
-
-        let pinned = json!({"nodeSelector": {"kubernetes.io/hostname": damaged}});
-        world.deploy("photos", 1, json!({"crashes-with": "BOOT_bad"}), pinned);
-        clock::minutes(1).await;
-        reboot_all(world, "roll", &[damaged]);
-        clock::minutes(16).await;
-        prints(
-            world,
-            "kubectl ichor why",
-            4,
-            &[&format!("staged on {staged}")],
-        )
-        .await;
-        for command in [&format!("why {staged}"), &plan, "plan reboot --role worker"] {
-            assert!(warns(world, command, names).await, "{command}");
-        }
-
-        delete(world, PATCH, "bad");
-        clock::minutes(5).await;
-        assert!(!warns(world, &plan, names).await);
-    });
-}
-
-#[test]
-fn a_staged_value_is_named_if_a_machine_has_not_returned_from_its_boot() {
-    on_workers(3, async |world| {
-        let names @ [absent, staged] = &stage_proven_value(world).await;
-        world.types(&format!("kubectl ichor reboot {absent}")).await;
-        world.cut_power(absent).await;
-        for (minutes, is_overdue) in [(3, false), (10, true)] {
-            clock::minutes(minutes).await;
-            let plan = format!("plan reboot {staged}");
-            assert_eq!(warns(world, &plan, names).await, is_overdue);
-        }
     });
 }

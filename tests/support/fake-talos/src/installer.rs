@@ -232,7 +232,7 @@ impl Node {
         lock(&self.boot).log.clear();
     }
 
-    pub(super) fn log(&self, line: &str) {
+    pub(crate) fn log(&self, line: &str) {
         let log = &mut lock(&self.boot).log;
         if log.len() == LOG_LINES {
             log.pop_front();

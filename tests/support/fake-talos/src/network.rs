@@ -1,8 +1,13 @@
 //! Simulates the effect of network configuration. Addresses in 203.0.113.0/24 and `.invalid` names
 //! are unreachable, and the network carries frames of up to 9000 bytes.
 
-const NOWHERE: &str = "203.0.113.";
+use std::net::Ipv4Addr;
+
+use serde_json::Value;
+
 use crate::documents;
+
+const NOWHERE: &str = "203.0.113.";
 
 /// Whether a document of `kind`, or the field `machine.network.KIND`, contains `part`.
 fn says(config: &str, kind: &str, part: &str) -> bool {
@@ -57,7 +62,7 @@ pub(super) fn closes_peer_port(config: &str) -> bool {
         .iter()
         .filter(|document| document["kind"] == "NetworkRuleConfig");
     let mut rules = rules.filter(|rule| rule["portSelector"].to_string().contains("2380"));
-    let admits = |rule: &serde_json::Value| rule["ingress"].to_string().contains("\"127.");
+    let admits = |rule: &Value| rule["ingress"].to_string().contains("\"127.");
     if all.iter().any(|document| document["ingress"] == "block") {
         !rules.any(admits)
     } else {
@@ -65,7 +70,51 @@ pub(super) fn closes_peer_port(config: &str) -> bool {
     }
 }
 
-/// The error of a pull through a proxy, or through a mirror without a fallback. The host `limited.example` has a rate limit.
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// Whether the firewall has rules for port 6443, and none of them admits `client`.
+pub(super) fn closes_api_port(config: &str, client: Ipv4Addr) -> bool {
+    let contains = |source: &Value| {
+        let (network, length) = source["subnet"].as_str()?.split_once('/')?;
+        let difference = network.parse::<Ipv4Addr>().ok()?.to_bits() ^ client.to_bits();
+        Some(difference.leading_zeros() >= length.parse().ok()?)
+    };
+    let all = documents(config);
+    let rules = all
+        .iter()
+        .filter(|rule| rule["portSelector"].to_string().contains("6443"));
+    let mut sources = rules.flat_map(|rule| items(&rule["ingress"])).peekable();
+    sources.peek().is_some() && !sources.any(|source| contains(source) == Some(true))
+}
+
+/// The static addresses of the links.
+pub(super) fn addresses(config: &str) -> Vec<Ipv4Addr> {
+    let all = documents(config);
+    let interfaces = all
+        .iter()
+        .flat_map(|document| items(&document["machine"]["network"]["interfaces"]));
+    let links = all
+        .iter()
+        .filter(|document| document["kind"] == "LinkConfig")
+        .chain(interfaces);
+    let addresses = links.flat_map(|link| items(&link["addresses"]));
+    addresses
+        .filter_map(|item| {
+            item.get("address")
+                .unwrap_or(item)
+                .as_str()?
+                .split('/')
+                .next()?
+                .parse()
+                .ok()
+        })
+        .collect()
+}
+
+/// The error of a pull through a proxy, or through a mirror without a fallback. The host `limited.example`
+/// has a rate limit, and `private.example` requires the text `right-secret` as its CA or password.
 pub(super) fn mirror_error(config: &str, image: &str) -> Option<&'static str> {
     let registry = image.split('/').next()?;
     documents(config).iter().find_map(|document| {
@@ -86,7 +135,10 @@ pub(super) fn mirror_error(config: &str, image: &str) -> Option<&'static str> {
             .filter(|_| mirror["skipFallback"] == true)?;
         let all_have = |part| endpoints.iter().all(|url| url.to_string().contains(part));
         let refused = all_have(NOWHERE).then_some("dial tcp: connect: connection refused");
-        refused.or(all_have("limited.example").then_some("429 Too Many Requests"))
+        let is_untrusted = all_have("private.example") && !config.contains("right-secret");
+        refused
+            .or(all_have("limited.example").then_some("429 Too Many Requests"))
+            .or(is_untrusted.then_some("x509: certificate signed by unknown authority"))
     })
 }
 

@@ -74,9 +74,19 @@ impl Node {
         for (pod, (program, path, kind)) in state.pods.iter_mut().zip(COMPONENTS) {
             let arguments = extra_args(&config, path, kind);
             let volumes = items(&config, &format!("{path}/extraVolumes"));
-            let lacks_file = arguments.iter().any(|(name, value)| {
-                name == "authentication-config" && !is_mounted(value, &volumes, &files)
-            });
+            let has = |kind: &str| {
+                documents(&config)
+                    .iter()
+                    .any(|document| document["kind"] == kind)
+            };
+            // Talos renders the API server's files only from these documents.
+            let lacks_documents = program == API_SERVER
+                && has(kind)
+                && !(has("KubeAuthenticationConfig") && has("KubeAuthorizerConfig"));
+            let lacks_file = lacks_documents
+                || arguments.iter().any(|(name, value)| {
+                    name == "authentication-config" && !is_mounted(value, &volumes, &files)
+                });
             if arguments == pod.arguments && lacks_file == pod.lacks_file {
                 continue;
             }

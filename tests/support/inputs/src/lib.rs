@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
+pub mod damage;
 pub mod docs;
 pub mod patches;
 pub mod selectors;

@@ -9,14 +9,12 @@ use ichor_import::{Inventory, Manifests};
 use ichor_k8s::json::text;
 use ichor_text::shell::Command;
 use ichor_text::{count, printable};
-use ichor_yaml_edit::File;
 use serde_json::{Value, json};
 
+use super::existing::Existing;
 use super::{ImportArgs, list, to_yaml};
 use crate::actions::declare::{cluster_spec, machine_spec, namespace, object};
 use crate::commands::config::files::failure;
-use crate::git::items;
-use crate::git::local::documents::{Documents, load};
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
@@ -36,15 +34,17 @@ const RENOVATE: [(&str, &str); 2] = [
 pub struct Directory<'a> {
     path: &'a Path,
     namespace: &'a str,
-    /// The kustomization of an earlier import.
-    existing: Option<Documents>,
-    /// The names of the objects that the kustomization lists.
-    pub taken: Vec<String>,
-    /// The first line of each listed file, which names the source of imported patches.
-    comments: Vec<String>,
+    /// The start of each new name.
+    prefix: &'a str,
+    pub existing: Option<Existing>,
 }
 
-const KUSTOMIZATION: &str = "kustomization.yaml";
+/// The files that an import creates, and the kustomization that it replaces.
+#[derive(Default)]
+pub struct Files {
+    pub new: Vec<(PathBuf, String)>,
+    pub replaced: Option<(PathBuf, String)>,
+}
 
 impl<'a> Directory<'a> {
     /// The directory that `args` ask for, unless they would put credentials into it.
@@ -66,92 +66,40 @@ impl<'a> Directory<'a> {
             }
         }
         let namespace = namespace.unwrap_or(CLUSTERS_NAMESPACE);
-        let (file, mut taken, mut comments) = (path.join(KUSTOMIZATION), Vec::new(), Vec::new());
-        let existing = file.exists().then(|| load(&file)).transpose()?;
-        if existing
-            .as_ref()
-            .is_some_and(|found| found.objects.is_empty())
-        {
-            let what = format!("{} already exists, and has no apiVersion", file.display());
-            return Err(failure(
-                &what,
-                "Add apiVersion and kind to the file, or choose another directory.",
-            ));
-        }
-        let fields = existing
-            .iter()
-            .flat_map(|kustomization| &kustomization.objects);
-        for resource in fields.flat_map(|fields| items(&fields["resources"])) {
-            let file = path.join(text(resource, ""));
-            if let Some(listed) = file.is_file().then(|| load(&file)).transpose()? {
-                let names = listed.objects.iter().map(|o| text(o, "/metadata/name"));
-                taken.extend(names.map(str::to_owned));
-                comments.extend(listed.text.lines().next().map(str::to_owned));
-            }
-        }
+        let (prefix, existing) = (
+            args.prefix.as_deref().unwrap_or_default(),
+            Existing::read(path)?,
+        );
         Ok(Some(Self {
             path,
             namespace,
+            prefix,
             existing,
-            taken,
-            comments,
         }))
     }
 
-    /// Adds the new `files` to the resources of an existing kustomization.
-    pub fn list_in_kustomization(&self, files: &[(PathBuf, String)]) -> Result<(), Error> {
-        let Some(existing) = &self.existing else {
-            return Ok(());
-        };
-        let names = files
-            .iter()
-            .filter_map(|(file, _)| file.file_name()?.to_str());
-        let names = names.map(|name| json!(format!("patches/{name}")));
-        let edited = existing.objects.first().and_then(|old| {
-            let mut new = old.clone();
-            new["resources"] = items(&old["resources"])
-                .iter()
-                .cloned()
-                .chain(names)
-                .collect();
-            File::read(&existing.text)?.rewritten(0, old, &new, ichor_yaml_edit::manifest)
-        });
-        let file = self.path.join(KUSTOMIZATION);
-        let written = edited.ok_or_else(|| "its YAML cannot be edited".to_owned());
-        let written =
-            written.and_then(|text| std::fs::write(&file, text).map_err(|e| e.to_string()));
-        written.map_err(|cause| {
-            let what = format!(
-                "the patches were written, but {} is unchanged: {cause}",
-                file.display()
-            );
-            failure(&what, "Add the new files in patches/ to its resources.")
-        })
-    }
-
-    /// The files to create. Gives the Secrets the namespace that Kustomize gives all other objects.
-    pub fn files(&self, manifests: &mut Manifests) -> Result<Vec<(PathBuf, String)>, Error> {
-        let fields = self
-            .existing
-            .as_ref()
-            .and_then(|found| found.objects.first());
-        let given = fields.and_then(|fields| fields["namespace"].as_str());
+    /// The files to write. Gives the Secrets the namespace that Kustomize gives all other objects.
+    pub fn files(&self, manifests: &mut Manifests) -> Result<Files, Error> {
+        let existing = self.existing.as_ref();
+        let given = existing.and_then(|existing| existing.fields["namespace"].as_str());
         for secret in &mut manifests.secrets {
             secret["metadata"]["namespace"] = json!(given.unwrap_or(self.namespace));
         }
-        let mut files = Vec::new();
-        let inventory = manifests.inventory.take_if(|_| self.existing.is_some());
-        if inventory.is_some() && !self.taken.contains(&manifests.cluster) {
-            let what = format!(
-                "nothing was written: {} already exists, and does not list TalosCluster {}",
-                self.path.join(KUSTOMIZATION).display(),
-                manifests.cluster
-            );
-            return Err(failure(
-                &what,
-                "Choose another directory with --output-dir.",
-            ));
+        if let Some(existing) = existing {
+            manifests.inventory = None;
+            if !existing.names("TalosCluster").contains(&manifests.cluster) {
+                let what = format!(
+                    "nothing was written: {} already exists, and its directory has no TalosCluster {}",
+                    existing.kustomization.display(),
+                    manifests.cluster
+                );
+                return Err(failure(
+                    &what,
+                    "Choose another directory with --output-dir.",
+                ));
+            }
         }
+        let mut files = Vec::new();
         if let Some(inventory) = &manifests.inventory {
             let access = to_yaml(&namespace(self.namespace).objects)?;
             files.push(("namespace.yaml".to_owned(), access));
@@ -180,14 +128,15 @@ impl<'a> Directory<'a> {
             let mut names = stems(&patches).map(|stem| format!("patches/{stem}.yaml"));
             let name = names.find(is_free).unwrap_or_default();
             let comment = format!("# Imported from {}", printable(source));
-            if self.comments.contains(&comment) {
+            let earlier = |new| existing?.earlier_import(new, &comment, self.prefix);
+            if let Some(name) = patches.iter().find_map(earlier) {
                 let what = format!(
-                    "nothing was written: {} already has the patches from {source}",
+                    "nothing was written: TalosConfigPatch {name} in {} already has settings from {source}",
                     self.path.display()
                 );
                 return Err(failure(
                     &what,
-                    "Edit those patches, or remove them before you import the file again.",
+                    "Edit that patch. If this is another input, add --prefix NAME.",
                 ));
             }
             files.push((name, format!("{comment}\n{}", to_yaml(&patches)?)));
@@ -197,13 +146,21 @@ impl<'a> Directory<'a> {
             "apiVersion": "kustomize.config.k8s.io/v1beta1", "kind": "Kustomization",
             "namespace": self.namespace, "resources": resources,
         });
-        if self.existing.is_none() {
-            files.push((KUSTOMIZATION.to_owned(), to_yaml(&[kustomization])?));
+        let replaced = existing.map(|old| {
+            old.listing(&resources)
+                .map(|text| (old.kustomization.clone(), text))
+        });
+        let replaced = replaced.transpose()?;
+        if replaced.is_none() {
+            files.push(("kustomization.yaml".to_owned(), to_yaml(&[kustomization])?));
         }
         let placed = files
             .into_iter()
             .map(|(name, text)| (self.path.join(name), text));
-        Ok(placed.collect())
+        Ok(Files {
+            new: placed.collect(),
+            replaced,
+        })
     }
 
     /// Lists what the input does not say, and the next commands.
@@ -222,7 +179,9 @@ impl<'a> Directory<'a> {
         ];
         commands
             .extend(secrets.map(|file| Command::new("kubectl apply").flag("-f", file.display())));
+        let mut heading = "Apply or commit the directory:";
         if let Some(inventory) = &manifests.inventory {
+            heading = "Check that the machines have the names of their Nodes. Then apply or commit the directory:";
             gaps.extend(inventory.gaps.iter().map(ToString::to_string));
             gaps.push("where to store etcd backups. Set spec.backup before you upgrade to a new minor version".to_owned());
             list("Not known from the input:", &gaps, io);
@@ -240,7 +199,6 @@ impl<'a> Directory<'a> {
         } else {
             io.note(&printable(&format!("Added {patches} to {path}.")));
         }
-        let heading = "Check that the machines have the names of their Nodes. Then apply or commit the directory:";
         list(heading, commands.iter().map(ToString::to_string), io);
         let Some(form) = io.output else {
             return Ok(());

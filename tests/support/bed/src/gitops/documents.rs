@@ -77,7 +77,8 @@ pub(super) fn deployed(repository: &Repository) -> Result<Vec<Value>> {
     let mut all = Vec::new();
     for path in repository.files(BRANCH) {
         let is_yaml = Path::new(&path).extension().is_some_and(|e| e == "yaml");
-        if path.starts_with(&prefix) && is_yaml {
+        // The sync deploys every manifest, so a list of them has no effect.
+        if path.starts_with(&prefix) && is_yaml && !path.ends_with("/kustomization.yaml") {
             let documents: Vec<Value> =
                 serde_saphyr::from_multiple(&repository.text(BRANCH, &path))
                     .map_err(|e| BedError::Refused(format!("{path} in Git cannot be read: {e}")))?;

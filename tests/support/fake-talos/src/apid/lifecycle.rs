@@ -35,8 +35,12 @@ impl ImageService for Apid {
             |caller| async move {
                 // Talos 1.13 retries these errors.
                 if caller.node.version() < crate::TalosVersion::V1_14
-                    && crate::network::mirror_error(&caller.node.active_config(), &image).is_some()
+                    && let Some(error) =
+                        crate::network::mirror_error(&caller.node.active_config(), &image)
                 {
+                    caller.node.log(&format!(
+                        "retrying error: failed to pull image {image:?}: {error}"
+                    ));
                     tokio::time::sleep(std::time::Duration::from_mins(20)).await;
                 }
                 // A progress message has no name.

@@ -145,6 +145,7 @@ func serve(dir string, args []string) {
 	address, discovery, ips := flag.Arg(0), flag.Arg(1), flag.Args()[2:]
 
 	images := startMirror(address)
+	images.serveSecurely(dir)
 	for _, dir := range talos {
 		images.pushTalos(dir)
 	}

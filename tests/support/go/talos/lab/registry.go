@@ -3,6 +3,10 @@ package main
 import (
 	"archive/tar"
 	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
 	"io"
 	"log"
 	"net"
@@ -54,6 +58,30 @@ func startMirror(address string) mirror {
 	})
 	go func() { must(http.Serve(listener, nil)) }()
 	return mirror(address)
+}
+
+// serveSecurely serves the same images over TLS on port 5443, with the certificate DIR/mirror.crt,
+// and to the user "lab" with the password "right" on port 5444. Port 5445 reports a rate limit.
+func (m mirror) serveSecurely(dir string) {
+	host, _, _ := strings.Cut(string(m), ":")
+	template := &x509.Certificate{Subject: pkix.Name{CommonName: "mirror"}, IPAddresses: []net.IP{net.ParseIP(host)}}
+	certificates := issue(nil, template, x509.ExtKeyUsageServerAuth)
+	block := &pem.Block{Type: "CERTIFICATE", Bytes: certificates[0].Certificate[0]}
+	must(os.WriteFile(filepath.Join(dir, "mirror.crt"), pem.EncodeToMemory(block), 0o600))
+	go func() {
+		must(http.Serve(get(tls.Listen("tcp", host+":5443", &tls.Config{Certificates: certificates})), nil))
+	}()
+	login := func(w http.ResponseWriter, r *http.Request) {
+		if user, password, _ := r.BasicAuth(); user != "lab" || password != "right" {
+			w.Header().Set("WWW-Authenticate", `Basic realm="lab"`)
+			http.Error(w, "wrong password", http.StatusUnauthorized)
+			return
+		}
+		http.DefaultServeMux.ServeHTTP(w, r)
+	}
+	go func() { must(http.ListenAndServe(host+":5444", http.HandlerFunc(login))) }()
+	limit := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTooManyRequests) }
+	go func() { must(http.ListenAndServe(host+":5445", http.HandlerFunc(limit))) }()
 }
 
 // reference replaces the registry in an image name with the mirror.
