@@ -356,3 +356,30 @@ async fn the_example_is_held_for_an_exemption_and_for_oidc_until_it_repeats_them
     );
     assert_eq!(apply(&config, &whole).1, "");
 }
+
+#[tokio::test]
+async fn a_node_document_with_only_labels_keeps_a_control_plane_schedulable() {
+    let generated: BTreeMap<String, Vec<String>> = conformance(&["configurations"]).await;
+    let (config, _) = apply(
+        &generated["controlplane"][1],
+        "cluster: {allowSchedulingOnControlPlanes: true}",
+    );
+    let patch = |labels: &str| {
+        let deletions = "machine: {nodeLabels: {$patch: delete}}\ncluster: {allowSchedulingOnControlPlanes: {$patch: delete}}";
+        format!(
+            "{deletions}\n---\n{{apiVersion: v1alpha1, kind: KubeNodeConfig, labels: {{node.kubernetes.io/exclude-from-external-load-balancers: ''{labels}}}}}"
+        )
+    };
+    assert!(
+        apply(&config, &patch(""))
+            .1
+            .contains("node-role.kubernetes.io/control-plane")
+    );
+    let (result, held) = apply(
+        &config,
+        &patch(", node-role.kubernetes.io/control-plane: ''"),
+    );
+    assert_eq!(held, "");
+    let values: Vec<Effective> = talos("effective", &[json!(config), json!(result)]).await;
+    assert_eq!(values[0], values[1]);
+}

@@ -163,10 +163,12 @@ fn add_plain(
     }
     let text: Vec<_> = content.documents.iter().map(yaml::render).collect();
     let text = text.join("---\n");
-    if let Some(identity) = in_text(&text)
-        .first()
-        .filter(|_| options.machines.len() != 1)
-    {
+    let is_shared = |identity: &Identity| {
+        let owners = project.identities.entry(identity.clone()).or_default();
+        owners.extend(options.machines.iter().cloned());
+        owners.len() != 1 || options.machines.is_empty()
+    };
+    if let Some(identity) = in_text(&text).into_iter().find(is_shared) {
         let is_address = matches!(identity, Identity::Address(_));
         return Err(Problem::Shared(if is_address {
             "a static address"

@@ -59,7 +59,7 @@ pub enum Problem {
     )]
     UnknownSetting(String),
     #[error(
-        "the file sets {0}, which several machines would get. Name its machine, as in FILE=MACHINE. If machines must share the value, write that patch yourself, with sharedIdentity in spec.allow"
+        "the file sets {0}, which several machines would get. Name only one machine, with FILE=MACHINE or --machine. If machines must share the value, write that patch yourself, with sharedIdentity in spec.allow"
     )]
     Shared(&'static str),
     #[error(

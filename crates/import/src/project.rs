@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use ichor_api::MachineRole;
+use ichor_machine_config::network::identity::Identity;
 
 use crate::Env;
 use crate::inventory::Listed;
@@ -118,6 +119,8 @@ pub struct Project<'a> {
     pub file_hosts: BTreeSet<String>,
     /// By the path of each plain patch file, a text that tells it from other files with its name.
     pub digests: BTreeMap<String, String>,
+    /// The machines to which plain patch files give each address and host name.
+    pub identities: BTreeMap<Identity, BTreeSet<String>>,
     /// What could not be imported, with the reason. This makes the import partial.
     pub omitted: BTreeSet<String>,
     /// Whether a firewall rule may be among the omissions.
@@ -144,6 +147,7 @@ impl<'a> Project<'a> {
             main: None,
             file_hosts: BTreeSet::new(),
             digests: BTreeMap::new(),
+            identities: BTreeMap::new(),
             omitted: BTreeSet::new(),
             may_lack_rules: false,
             unmanaged: BTreeMap::new(),

@@ -137,6 +137,20 @@ impl Entries {
             .any(|part| part.entry == *entry || entry.contains(&part.entry))
     }
 
+    /// Whether the patch deletes the fields that `document` replaces. The document is then created,
+    /// even if the patch sets only values that could stay in their fields.
+    pub(crate) fn replaces_fields_by(&self, document: &Entry, role: MachineRole) -> bool {
+        let section = Component::of(document).map(|found| found.entry(Form::Field));
+        // Without the document, the deletion would taint the control plane.
+        let scheduling = forms::SCHEDULING
+            .iter()
+            .filter(|_| document.map == "KubeNodeConfig" && role == MachineRole::ControlPlane);
+        let mut fields = scheduling
+            .map(|field| Entry::new(*field, ""))
+            .chain(section);
+        document.applies_to(role) && fields.any(|field| self.deletes(&field))
+    }
+
     /// Whether the patch deletes all of `entry`.
     pub(crate) fn deletes(&self, entry: &Entry) -> bool {
         let mut parts = self.parts.iter();

@@ -22,6 +22,12 @@ use crate::record::codec::{self, ABSENT};
 use crate::schema::LEGACY;
 use crate::{Wanted, risk};
 
+/// The fields that let a control plane run workloads. A KubeNodeConfig does so by having no taint.
+pub(crate) const SCHEDULING: [&str; 2] = [
+    "cluster.allowSchedulingOnControlPlanes",
+    "cluster.allowSchedulingOnMasters",
+];
+
 /// Two parts of a configuration that Talos rejects together.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Conflict {

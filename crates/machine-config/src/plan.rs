@@ -28,7 +28,7 @@ pub use self::order::ORDERED_KINDS;
 use self::step::{Planner, Step};
 pub use self::trial::{is_in_between, without_staged};
 use crate::config::Config;
-use crate::forms::{Component, carry_images};
+use crate::forms::{Component, SCHEDULING, carry_images};
 use crate::network::Surroundings;
 use crate::network::firewall::Closure;
 use crate::record::codec::{self, ABSENT};
@@ -539,7 +539,7 @@ fn join_replacements(steps: &mut Steps<'_>) {
             && new.previous.is_none()
         {
             let (deletes, batches) = patches.entry(&new.patch).or_default();
-            *deletes |= entry.is_merged()
+            *deletes |= (entry.is_merged() || SCHEDULING.contains(&entry.map.as_str()))
                 && codec::layers(&new.value, "")
                     .iter()
                     .any(|layer| layer.value == ABSENT);

@@ -9,7 +9,7 @@ use ichor_rules::unique::is_of_one_cluster;
 use serde_json::json;
 
 use crate::config::Config;
-use crate::forms::{Component, Form, Placed, order_deletions};
+use crate::forms::{Placed, order_deletions};
 use crate::merge::{self, Rules};
 use crate::network::registries;
 use crate::patch_text::PatchError;
@@ -169,8 +169,7 @@ pub(crate) fn patched<'p>(
             config.set(entry, value.or(empty));
         }
         for document in entries.implied.iter().filter(|entry| applies(entry)) {
-            let section = Component::of(document).map(|found| found.entry(Form::Field));
-            if section.is_some_and(|section| entries.deletes(&section)) {
+            if entries.replaces_fields_by(document, machine.spec.role) {
                 config.set(document, config.get(document).or(Some(json!({}))));
             }
         }
@@ -216,10 +215,8 @@ pub fn wanted(patches: &[ParsedPatch], machine: &TalosMachine) -> Wanted {
     let patches = reaching(patches, machine);
     let mut layers: Vec<Placed> = Vec::new();
     let replaces_section = |document: &Entry| {
-        let section = Component::of(document).map(|own| own.entry(Form::Field));
         let mut all = patches.iter().flat_map(|said| &said.entries);
-        document.applies_to(machine.spec.role)
-            && section.is_some_and(|section| all.any(|entries| entries.deletes(&section)))
+        all.any(|entries| entries.replaces_fields_by(document, machine.spec.role))
     };
     for said in &patches {
         if let Ok(entries) = &said.entries {

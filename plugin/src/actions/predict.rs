@@ -144,7 +144,7 @@ pub(crate) fn add_changes(
                 .filter(|c| c.action.is_sent())
                 .for_each(hold);
             patch.warn(format!(
-                "{loss}. The agent also considers the values that no patch has set"
+                "{loss}. The agent may name further values that the machine has from its own configuration"
             ));
         }
         add_shared(patch, &mut changes, (all, machine), machines);

@@ -26,7 +26,7 @@ use crate::git::local::{Manifest, Manifests, Place, Revision};
 use crate::ui::error::{Error, exit};
 use crate::ui::io::{Env, Io};
 use crate::ui::output;
-use crate::view::check::{Base, Finding, Report, failure_in_markdown};
+use crate::view::check::{Base, Finding, Report, Step, failure_in_markdown};
 
 /// Check manifests, and show what merging them would do
 ///
@@ -85,9 +85,13 @@ async fn check(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<Report, E
         return Err(error.note(unread.unwrap_or_default()));
     }
     let has_new_gaps = after.gaps.iter().any(|gap| !before.gaps.contains(gap));
-    for Group([mut old, new]) in groups::of([old, new]) {
+    let groups = groups::of([old, new]);
+    let are_several = groups.len() > 1;
+    for Group([mut old, new]) in groups {
+        let first = new.iter().chain(&old).next().filter(|_| are_several);
+        let source = first.map(|manifest| manifest.source.clone());
         compare_files(&mut old, &new, has_new_gaps, &mut report);
-        add_review(&mut report, [&old, &new], &after)?;
+        add_review(&mut report, [&old, &new], &after, source.as_ref())?;
     }
     for file in after.left_out() {
         report.findings.push(Finding {
@@ -113,11 +117,13 @@ async fn check(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<Report, E
     Ok(report)
 }
 
-/// Adds the findings and the steps for one group of manifests. `after` has their files.
+/// Adds the findings and the steps for one group of manifests. `after` has their files, and
+/// `source` tells the group from others.
 fn add_review(
     report: &mut Report,
     [old, new]: [&[&Manifest]; 2],
     after: &Manifests,
+    source: Option<&String>,
 ) -> Result<(), Error> {
     let [stored, wanted]: [Vec<&Value>; 2] =
         [old, new].map(|all| all.iter().map(|own| &own.object).collect());
@@ -125,7 +131,11 @@ fn add_review(
     let review = review.map_err(|error| Error::failed(error.to_string()))?;
     report.objects += new.len();
     let forecast = Forecast::of(&review, report.from.is_some());
-    report.changes.extend(forecast.steps);
+    let steps = forecast.steps.into_iter();
+    report.changes.extend(steps.map(|step| Step {
+        source: source.cloned(),
+        ..step
+    }));
     report.incomplete |= forecast.is_incomplete && report.from.is_some();
     let mut lines = Lines::new(after);
     let reviewed = review.findings.iter().map(|own| (own.clone(), None));
@@ -140,7 +150,7 @@ fn add_review(
         report.findings.push(Finding {
             severity: finding.severity,
             object,
-            file,
+            file: file.or(source.cloned()),
             line,
             message: finding.message,
             command: command.map(|command| command.to_string()),

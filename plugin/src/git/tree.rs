@@ -187,7 +187,10 @@ impl<'w> Walk<'w> {
         let options = serde_saphyr::options! {
             budget: serde_saphyr::budget! { max_depth: YAML_DEPTH, max_nodes: YAML_VALUES },
         };
-        let fields = serde_saphyr::from_str_with_options::<Value>(&self.read(file)?, options).ok();
+        let fields =
+            serde_saphyr::from_multiple_with_options::<Value>(&self.read(file)?, options).ok();
+        // Kustomize also reads only the first document.
+        let fields = fields.and_then(|all| all.into_iter().next());
         fields.filter(Value::is_object).ok_or_else(|| {
             let limits = format!("{YAML_VALUES} keys and values or {YAML_DEPTH} levels");
             Gap::invalid(file, format!("the file is invalid, or exceeds {limits}"))

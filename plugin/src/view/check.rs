@@ -75,6 +75,9 @@ pub struct Step {
     /// When and why the step cannot be undone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub irreversible: Option<String>,
+    /// The argument or kustomization with the object, if the input has several clusters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
     /// Tells apart the machines of different namespaces.
     #[serde(skip)]
     pub namespace: String,
@@ -135,7 +138,13 @@ impl Finding {
 
 impl Step {
     fn item(&self) -> Item {
-        let mut item = Item::new(format!("{}: {}", self.object, self.description));
+        let source = self.source.as_ref().map(|source| format!("{source}: "));
+        let mut item = Item::new(format!(
+            "{}{}: {}",
+            source.unwrap_or_default(),
+            self.object,
+            self.description
+        ));
         if !self.machines.is_empty() {
             let effect = self.effect.describe(&count(self.machines.len(), "machine"));
             item.details.push(format!(
@@ -198,8 +207,11 @@ impl Report {
         ];
         let effects = effects.into_iter().filter_map(|effect| {
             let steps = self.changes.iter().filter(|step| step.effect == effect);
-            let machines =
-                steps.flat_map(|step| step.machines.iter().map(|name| (&step.namespace, name)));
+            let machines = steps.flat_map(|step| {
+                step.machines
+                    .iter()
+                    .map(|name| (&step.source, &step.namespace, name))
+            });
             let machines = machines.collect::<BTreeSet<_>>().len();
             let bound = if self.incomplete { "at least " } else { "" };
             (machines > 0)

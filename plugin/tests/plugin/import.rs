@@ -682,6 +682,10 @@ fn a_static_address_is_imported_only_for_one_machine() {
         let ran = files.import(&format!("DIR/a.yaml --of lab{flags}"));
         assert!(ran.code == 1 && ran.err.contains("FILE=MACHINE"), "{ran:?}");
     }
+    assert_eq!(
+        files.import("DIR/a.yaml=cp-1 DIR/a.yaml=w-1 --of lab").code,
+        1
+    );
     let all = objects(&files.import("DIR/a.yaml=cp-1 DIR/b.yaml=w-1 --of lab"));
     let targets: Vec<_> = all
         .iter()
@@ -736,7 +740,7 @@ fn a_directory_gains_further_inputs_with_the_same_name_in_their_order() {
     let lab = files.0.path().join("lab");
     std::fs::remove_file(lab.join("kustomization.yaml")).unwrap();
     let listing = "# Mine\nresources:\n- namespace.yaml\n- cluster.yaml\n- patches/p-worker.yaml\n";
-    files.write("lab/kustomization.yml", listing);
+    files.write("lab/kustomization.yml", format!("{listing}---\n"));
     for (key, prefix, code) in [("b", "", 0), ("b", "", 1), ("b", " --prefix new", 0)] {
         files.write("p.yaml", format!("machine: {{sysctls: {{{key}: '2'}}}}"));
         let ran = files.import(&format!("DIR/p.yaml {flags}{prefix}"));
@@ -745,7 +749,7 @@ fn a_directory_gains_further_inputs_with_the_same_name_in_their_order() {
     let read = |file: &str| std::fs::read_to_string(lab.join(file)).unwrap();
     assert_eq!(
         read("kustomization.yml"),
-        format!("{listing}- patches/p-worker-2.yaml\n- patches/new-p-worker.yaml\n")
+        format!("{listing}- patches/p-worker-2.yaml\n- patches/new-p-worker.yaml\n---\n")
     );
     assert!(read("patches/p-worker-2.yaml").contains("priority: -99"));
     assert!(read("patches/new-p-worker.yaml").contains("priority: -98"));

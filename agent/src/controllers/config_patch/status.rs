@@ -141,7 +141,11 @@ pub(super) fn of(
             ),
         ),
         Ok(_) if rebooting > 0 && applied + rebooting == meant => {
-            let message = format!("reboot required on {rebooting} of {total} (staged on {staged})");
+            let staged = (staged > 0).then(|| format!(" (staged on {staged})"));
+            let message = format!(
+                "reboot required on {rebooting} of {total}{}",
+                staged.unwrap_or_default()
+            );
             (PatchReason::RebootPending, message)
         }
         Ok(_) if applied < meant => {

@@ -116,14 +116,14 @@ pub(super) fn verdict(
             ),
         );
     }
-    if let Some(message) = awaiting_boot(machine, |_| true) {
-        return (Reason::RebootPending, message);
-    }
     // After the reboots, because automatic reboots select machines by their reason.
     // With no reboot pending, the file that a change needs is usually held itself.
     let held = machine.held_changes().iter();
     if let Some(change) = held.min_by_key(|change| change.reason == HeldReason::NeedsFile) {
         return (held_reason(change), change.message.clone());
+    }
+    if let Some(message) = awaiting_boot(machine, |_| true) {
+        return (Reason::RebootPending, message);
     }
     if withheld.by_boot {
         let message = "the machine is healthy after its reboot; the remaining changes follow";

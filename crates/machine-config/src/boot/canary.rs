@@ -10,7 +10,6 @@ use ichor_api::machine::{BootChange, ConfigurationEntry, EntryState};
 use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::{TalosMachine, TalosOperation};
 use ichor_rollout::Machine;
-use ichor_rollout::registries::is_undecided;
 use ichor_rollout::stored::undoes;
 use ichor_rules::availability::is_off;
 use ichor_rules::count::{counts_as_approved, recorded_as_no_voter};
@@ -276,7 +275,8 @@ pub fn is_recovering_from(group: &[BootChange], machine: &TalosMachine) -> bool 
     let mut titles = group.iter().map(|change| title(&change.map, &change.key));
     has_lost_workloads_to(group, machine)
         || machine.recovery().is_some_and(|record| {
-            (record.healthy_since.is_none() || is_undecided(record))
+            // The time of the last healthy probe can be older than a failed pull.
+            (record.healthy_since.is_none() || !record.registries.is_empty())
                 && !record.skipped
                 && titles.any(|title| record.entries.contains(&title))
         })

@@ -43,7 +43,7 @@ const SERVICES: [(Check, &[u64], &str); 5] = [
     (
         Check::ApiServer,
         &[API_SERVER],
-        "new connections from its kubelet and pods to this API server would fail",
+        "kubelets and pods there could not connect to this API server again",
     ),
     (
         Check::Apid,

@@ -175,7 +175,7 @@ pub const UNTESTED: [(&str, &str); 5] = [
         REGISTRIES,
     ),
     (
-        "the ports between machines are checked; not checked: clients outside the cluster, and the ports of applications",
+        "the ports between machines are checked; not checked: clients outside the cluster, the ports of applications, and port 50000 from workers, on which the agent may run",
         "NetworkDefaultActionConfig NetworkRuleConfig",
     ),
     (

@@ -14,7 +14,7 @@ use super::{assumed, upgrade};
 use crate::actions::predict::add_changes;
 use crate::client::resources::name_of;
 use crate::view::check::{Effect, Step};
-use crate::view::config::plan::{Change, Patch, Report};
+use crate::view::config::plan::{Action, Change, Patch, Report};
 
 /// One patch in both revisions.
 struct Pair<'r> {
@@ -33,6 +33,8 @@ struct Outcome {
     /// The machines and the settings with each effect.
     effects: BTreeMap<Effect, (BTreeSet<String>, BTreeSet<String>)>,
     notes: BTreeSet<String>,
+    /// The settings that the agent would withhold.
+    held: BTreeSet<String>,
 }
 
 pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
@@ -87,7 +89,14 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
             outcome.refusals.extend(patch.refusals);
             outcome.warnings.extend(patch.warnings);
             let changes = patch.groups.into_iter().flat_map(|group| group.changes);
-            for change in changes.filter(|change| change.action.is_sent() && !is_joining) {
+            let (held, changes): (Vec<_>, Vec<_>) = changes.partition(|c| c.action == Action::Held);
+            outcome
+                .held
+                .extend(held.into_iter().map(|change| change.path));
+            for change in changes
+                .into_iter()
+                .filter(|change| change.action.is_sent() && !is_joining)
+            {
                 let (machines, settings) =
                     outcome.effects.entry(effect(&change, reboots)).or_default();
                 machines.extend(
@@ -247,6 +256,19 @@ fn report(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>, pair: &Pair<'_>, o
     }
     for warning in outcome.warnings {
         forecast.find(Severity::Warning, key, "/spec/patch", warning);
+    }
+    if forecast.predicts(cluster) && !outcome.held.is_empty() {
+        let description =
+            "the agent withholds these settings, and reports the patch as Refused".to_owned();
+        let settings = Vec::from_iter(outcome.held);
+        forecast.step(
+            key,
+            Step {
+                description,
+                settings,
+                ..Step::default()
+            },
+        );
     }
     if !forecast.predicts(cluster) || outcome.effects.is_empty() {
         return;

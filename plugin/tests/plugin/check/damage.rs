@@ -63,6 +63,37 @@ fn two_clusters_with_the_same_machine_names_are_checked_separately() {
     }
     repository.commit();
     assert_prints(&repository.merge(), 0, &["changes none"]);
+    for cluster in ["home", "work"] {
+        repository.edit(
+            &format!("{cluster}/cluster.yaml"),
+            "version: v1.14.1",
+            "version: v1.14.2",
+        );
+        repository.edit(&format!("{cluster}/kustomization.yaml"), "]\n", "]\n---\n");
+    }
+    assert_prints(
+        &repository.merge(),
+        0,
+        &[
+            "reboots 10 machines",
+            "work/kustomization.yaml: TalosCluster work",
+        ],
+    );
+}
+
+#[test]
+fn a_patch_that_the_agent_would_withhold_is_called_so() {
+    let repository = Repository::new();
+    let link = "{apiVersion: v1alpha1, kind: LinkConfig, name: eth0, addresses: [{address: 192.0.2.99/24}]}";
+    repository.write("p.yaml", patch("p", "role: worker", link));
+    assert_prints(
+        &repository.merge(),
+        0,
+        &[
+            "would also have the address",
+            "the agent withholds these settings",
+        ],
+    );
 }
 
 #[test]

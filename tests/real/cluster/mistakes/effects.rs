@@ -95,13 +95,7 @@ async fn addresses_and_ports(cluster: &Cluster) {
     is_refused(cluster, "talos-port", "10.77.0.16/29", "port 50000 to cp-1").await;
 
     let started = Instant::now();
-    create_patch_for(
-        cluster,
-        "talos-port",
-        "worker",
-        &rule("apid", "50000", servers),
-    )
-    .await;
+    create_patch_for(cluster, "talos-port", "worker", &rule("apid", "50000", all)).await;
     create_patch_for(cluster, "address", "worker-1", &addressed("10.77.0.116")).await;
     create_patch(cluster, "api-port", &rule("api", "6443", all)).await;
     for name in ["address", "api-port", "talos-port"] {
@@ -257,7 +251,9 @@ fn one_node_moves_to_the_new_documents_without_a_loss() {
         until(cluster, "mirror", "Applied").await;
 
         let (server, kubelet) = (example("api-server"), example("kubelet").join("---\n"));
-        let node = "machine: {nodeLabels: {$patch: delete}}\ncluster: {allowSchedulingOnControlPlanes: {$patch: delete}}\n".to_owned() + &document("KubeNodeConfig", "labels: {rack: a}");
+        let node = |labels: &str| {
+            "machine: {nodeLabels: {$patch: delete}}\ncluster: {allowSchedulingOnControlPlanes: {$patch: delete}}\n".to_owned() + &document("KubeNodeConfig", &format!("labels: {{{labels}}}"))
+        };
         for (name, patch, kind, cause) in [
             (
                 "api-server",
@@ -273,7 +269,7 @@ fn one_node_moves_to_the_new_documents_without_a_loss() {
             ),
             (
                 "node",
-                node,
+                node("rack: a"),
                 "KubeNodeConfig",
                 "node-role.kubernetes.io/control-plane",
             ),
@@ -298,9 +294,11 @@ fn one_node_moves_to_the_new_documents_without_a_loss() {
             server.join("---\n"),
             forms::lab_settings()
         );
-        create_patch(cluster, "moves", &both).await;
+        let labels = r#"node-role.kubernetes.io/control-plane: "", node.kubernetes.io/exclude-from-external-load-balancers: """#;
+        create_patch(cluster, "moves", &format!("{both}---\n{}", node(labels))).await;
         until(cluster, "moves", "Applied").await;
-        report("the API server and the kubelet moved", started);
+        assert_eq!(keeping(cluster, "kind: KubeNodeConfig").await, [1]);
+        report("the API server, the kubelet and the Node moved", started);
         assert_eq!(keeping(cluster, "kind: KubeAPIServerConfig").await, [1]);
         assert_eq!(before.damage(cluster).await, []);
     });

@@ -146,6 +146,7 @@ fn a_wrong_proxy_stays_on_its_canary() {
             create(world, "proxy", "worker", &proxy("203.0.113.5"));
             clock::minutes(40).await;
             assert_eq!(having(world, "203.0.113.5").len(), 1);
+            assert_eq!(world.calls("ApplyConfiguration").len(), 1);
             prints(world, WHY, 4, &["cannot pull images", "machine.env"]).await;
             if is_undone {
                 assert_mentions(
@@ -234,5 +235,22 @@ fn the_status_names_the_version_of_the_secret_that_it_describes() {
             .until(10, "the new password is reported", is_done)
             .await;
         assert_eq!(having(world, "second").len(), 2);
+    });
+}
+
+#[test]
+fn a_pending_reboot_for_new_roots_hides_no_refusal() {
+    on_workers(2, async |world| {
+        create(world, "roots", "worker", &roots());
+        create(world, "jumbo", "worker", &super::late_damage::link(9000));
+        until(world, "roots", "RebootPending").await;
+        clock::minutes(3).await;
+        prints(
+            world,
+            "kubectl ichor why worker-1",
+            4,
+            &["spec.allow: [mtu]"],
+        )
+        .await;
     });
 }

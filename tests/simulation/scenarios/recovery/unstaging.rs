@@ -123,8 +123,10 @@ fn a_lost_network_pod_is_named_at_once_and_unstages_the_value_once_the_loss_last
         };
         world.until(10, "the reboot of the undo", has_booted).await;
         world.faults().network_fails_with = None;
+        world
+            .until(30, "the undo", || configured_with(world, "BOOT_bad") == 0)
+            .await;
         world.settle().await;
-        assert_eq!(configured_with(world, "BOOT_bad"), 0);
         assert!(!world.calls("Reboot").contains(staged));
     });
 }

@@ -87,16 +87,21 @@ impl<'a> Directory<'a> {
         }
         if let Some(existing) = existing {
             manifests.inventory = None;
-            if !existing.names("TalosCluster").contains(&manifests.cluster) {
+            let clusters = existing.names("TalosCluster");
+            if !clusters.contains(&manifests.cluster) {
                 let what = format!(
                     "nothing was written: {} already exists, and its directory has no TalosCluster {}",
                     existing.kustomization.display(),
                     manifests.cluster
                 );
-                return Err(failure(
-                    &what,
-                    "Choose another directory with --output-dir.",
-                ));
+                let other = clusters
+                    .first()
+                    .map(|name| format!(", or use --of {}", printable(name)));
+                let next = format!(
+                    "Choose another directory with --output-dir{}.",
+                    other.unwrap_or_default()
+                );
+                return Err(failure(&what, &next));
             }
         }
         let mut files = Vec::new();

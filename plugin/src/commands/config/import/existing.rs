@@ -28,8 +28,8 @@ impl Existing {
             return Ok(None);
         };
         let read = documents::text(&kustomization).and_then(|text| {
-            let fields: Value = serde_saphyr::from_str(&text).map_err(Unreadable::from)?;
-            Ok((text, fields))
+            let all: Vec<Value> = serde_saphyr::from_multiple(&text).map_err(Unreadable::from)?;
+            Ok((text, all.into_iter().next().unwrap_or_default()))
         });
         let (text, fields) = read.map_err(|cause| unreadable(&kustomization, cause))?;
         let (mut objects, mut pending) = (Vec::new(), vec![directory.to_owned()]);
@@ -93,10 +93,12 @@ impl Existing {
         };
         let is_secret = |patch: &Value| patch["spec"]["patchFrom"].is_object();
         let same = self.objects.iter().filter(|(first, old)| {
-            first == comment
-                && old["spec"]["target"] == new["spec"]["target"]
-                && ((is_secret(old) && is_secret(new))
-                    || !settings(old).is_disjoint(&settings(new)))
+            let overlaps =
+                || (is_secret(old) && is_secret(new)) || !settings(old).is_disjoint(&settings(new));
+            // The path of a source depends on the working directory.
+            let is_copy = !is_secret(new) && old["spec"]["patch"] == new["spec"]["patch"];
+            old["spec"]["target"] == new["spec"]["target"]
+                && (is_copy || (first == comment && overlaps()))
         });
         same.map(|(_, old)| text(old, "/metadata/name"))
             .find(|name| name.starts_with(prefix))
