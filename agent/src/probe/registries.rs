@@ -61,9 +61,17 @@ pub async fn responding(
     });
     let each = used.into_values().take(REGISTRIES).map(async |names| {
         let pulls = names.into_iter().take(REPOSITORIES).map(async |(_, name)| {
-            (probe(talos, &name, BRIEF).await == Some(Response::NotFound)).then_some(name)
+            let response = probe(talos, &name, BRIEF).await;
+            (name, response)
         });
-        join_all(pulls).await.into_iter().flatten().next()
+        let mut all = join_all(pulls).await;
+        let first = |response| all.iter().position(|(_, found)| *found == Some(response));
+        if let Some(at) = first(Response::NotFound) {
+            return Some(all.swap_remove(at).0);
+        }
+        // In an air gap, a mirror's "not found" arrives only after the registry itself has timed out.
+        let (name, _) = all.swap_remove(first(Response::Failed(Failure::Timeout))?);
+        (probe(talos, &name, PATIENT).await == Some(Response::NotFound)).then_some(name)
     });
     Ok(join_all(each).await.into_iter().flatten().collect())
 }
@@ -77,10 +85,12 @@ pub async fn probe(talos: &TalosClient, repository: &str, timeout: Duration) -> 
             // The name of the repository must not be mistaken for a cause.
             Err(CallError::Refused { message, .. }) => classify(message.rsplit(TAG).next()?),
             Err(CallError::Unreachable(_)) => {
-                // Talos 1.13 retries after a rate limit too, and only its log has that cause.
+                // Talos 1.13 retries after a rate limit or a denial too, and only its log has that cause.
                 let log = talos.installer_log().await.ok()?;
-                match log.last_mention(&image) {
-                    Some(line) if line.contains("429 Too Many Requests") => Response::Inconclusive,
+                let line = log.last_mention(&image).unwrap_or_default();
+                match classify(line) {
+                    _ if line.contains("429 Too Many Requests") => Response::Inconclusive,
+                    denied @ Response::Failed(Failure::Authentication) => denied,
                     _ => Response::Failed(Failure::Timeout),
                 }
             }

@@ -29,8 +29,12 @@ pub fn is_ichor(object: &Value) -> bool {
         .split('/')
         .next()
         .unwrap_or_default();
-    let is_similar = group.contains("ichor") || group.contains("maesh") || !group.contains('.');
-    group == GROUP || (is_similar && KINDS.contains(&text(object, "/kind")))
+    let is_similar = group.contains("ichor") || group.contains("maesh");
+    // The kind can be misspelled too.
+    let has_spec = ["clusterRef", "talos"].map(|field| object["spec"].get(field).is_some());
+    group == GROUP
+        || (is_similar && has_spec.contains(&true))
+        || ((is_similar || !group.contains('.')) && KINDS.contains(&text(object, "/kind")))
 }
 
 /// The CRD of one kind.

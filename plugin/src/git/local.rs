@@ -136,7 +136,8 @@ fn is_relevant(text: &str) -> bool {
 }
 
 fn mentions_ichor(text: &str) -> bool {
-    text.contains("ichor.maesh")
+    text.contains("ichor.")
+        || text.contains("maesh")
         || ichor_manifests::KINDS
             .iter()
             .any(|kind| text.contains(kind))

@@ -86,7 +86,8 @@ pub(super) async fn expect_registries(
         return Ok(());
     };
     let (machine, titles) = (&observed.machine, open_titles(plan, registries::is_part));
-    let is_new = !titles.is_empty() && plan.trial == Trial::None;
+    // The final check before the call follows the intent, which has stored the results.
+    let is_new = !titles.is_empty() && plan.trial == Trial::None && machine.intent().is_none();
     let after = plan.text.as_ref().filter(|_| is_new);
     let Some(change) = after.and_then(|after| RegistryChange::between(before, after)) else {
         return Ok(());

@@ -15,6 +15,7 @@ use crate::error::PassError;
 use crate::probe::recovery::{baseline, passed_checks, step_entry};
 use crate::probe::registries::responding;
 use crate::runtime::context::Context;
+use crate::status::events;
 
 /// The record to store with the reboot's intent.
 pub(super) async fn read(
@@ -44,16 +45,25 @@ pub(super) async fn read(
     }
     let node = observed.kubernetes.as_ref().zip(observed.node.as_ref());
     let mut record = baseline(ctx, machine, node.filter(|_| is_ready), step).await?;
-    if let (Some(record), Some((client, _))) = (&mut record, node.filter(|_| !for_pulls.is_empty()))
-        && let Ok(config) = ctx.credentials.talos(cluster).await
-        && let Ok(talos) = ctx.connect(&config, &machine.spec.address)
-        && let Ok((running, next)) = talos.configurations().await
-        && (machine.awaiting_boot().is_some()
-            || next.iter().chain([&running]).any(|text| has_proxy(text)))
+    if let (Some(record), Some((client, _)), Some(talos)) = (&mut record, node, &observed.talos)
+        && !for_pulls.is_empty()
     {
-        let reader = DirectReader::new(client.clone());
-        for repository in responding(&reader, &talos, &RegistryChange::of_all(&running)).await? {
-            expect(record, repository, &abridged(&for_pulls, 3));
+        let configurations = talos.configurations().await.ok();
+        let lacks_proxy = configurations.as_ref().is_some_and(|(running, next)| {
+            !has_proxy(running) && !next.as_deref().is_some_and(has_proxy)
+        });
+        if !lacks_proxy || machine.awaiting_boot().is_some() {
+            let (running, _) = configurations.unwrap_or_default();
+            let (reader, settings) = (DirectReader::new(client.clone()), abridged(&for_pulls, 3));
+            for repository in responding(&reader, talos, &RegistryChange::of_all(&running)).await? {
+                expect(record, repository, &settings);
+            }
+            if record.registries.is_empty() {
+                let note = format!(
+                    "the change to {settings} was not checked, because every test pull already failed before the reboot"
+                );
+                events::configuration_warning(ctx, machine, "RegistryNotChecked", &note).await;
+            }
         }
     }
     Ok(record)

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use ichor_bed::assets::workspace_root;
-use ichor_bed::cluster::{Cluster, Layout, MINUTE};
+use ichor_bed::cluster::{Cluster, Layout, MINUTE, VIRTUAL_IP};
 use ichor_bed::real_talos::{FIRST_WORKER, address};
 use serde_json::{Value, json};
 
@@ -248,6 +248,9 @@ fn one_node_moves_to_the_new_documents_without_a_loss() {
         let upgrade = json!({"talos": {"version": "v1.14.1"}, "rollout": {"allowDowntime": true}, "upgrades": {"backup": "Skip"}});
         edit_cluster(cluster, upgrade).await;
         until_up_to_date(cluster, 1).await;
+        // A trial would wait for the pods whose short first run the reboot has ended.
+        run(cluster, "kubectl -n ichor-system rollout restart deploy; kubectl -n kube-system rollout restart deploy").await;
+        crate::cluster::agents(cluster).await;
         until(cluster, "mirror", "Applied").await;
 
         let (server, kubelet) = (example("api-server"), example("kubelet").join("---\n"));
@@ -287,8 +290,12 @@ fn one_node_moves_to_the_new_documents_without_a_loss() {
         // As the examples say, the patches repeat the values that the cluster sets.
         let started = Instant::now();
         let mut server = server;
-        let names = format!("certExtraSANs: [10.77.0.1, 10.77.0.5, {}]\n", address(1));
-        server[1].push_str(&names);
+        let names = (1..=8).map(address).chain([VIRTUAL_IP.to_owned()]);
+        server[1] = format!(
+            "{}certExtraSANs: {}\n",
+            server[1],
+            json!(names.collect::<Vec<_>>())
+        );
         let both = format!(
             "{}---\n{kubelet}config: {}\n",
             server.join("---\n"),

@@ -254,3 +254,29 @@ fn a_pending_reboot_for_new_roots_hides_no_refusal() {
         .await;
     });
 }
+
+#[test]
+fn in_an_air_gap_a_wrong_proxy_and_a_dead_mirror_stay_on_their_canary() {
+    let proxy = "machine: {env: {https_proxy: 'http://203.0.113.5:3128'}}".to_owned();
+    for mistake in [proxy, mirror("203.0.113.5")] {
+        on_workers(3, async |world| {
+            let slow = document(
+                "RegistryMirrorConfig",
+                "name: '*'\nendpoints: [{url: 'https://airgap.example'}]",
+            );
+            for node in world
+                .sim
+                .nodes()
+                .iter()
+                .filter(|node| node.now().in_cluster)
+            {
+                node.reconfigure(format!("{}---\n{slow}", node.config()), ApplyMode::Now);
+            }
+            reboot_automatically(world);
+            create(world, "mistake", "worker", &mistake);
+            clock::minutes(30).await;
+            assert_eq!(world.calls("ApplyConfiguration").len(), 1);
+            prints(world, WHY, 4, &["cannot pull images"]).await;
+        });
+    }
+}

@@ -43,6 +43,12 @@ impl ImageService for Apid {
                     ));
                     tokio::time::sleep(std::time::Duration::from_mins(20)).await;
                 }
+                // The mirror lacks the image, and the fallback to the registry itself times out.
+                if image.ends_with("-nonexistent")
+                    && caller.node.active_config().contains("airgap.example")
+                {
+                    tokio::time::sleep(std::time::Duration::from_secs(20)).await;
+                }
                 // A progress message has no name.
                 let names = [String::new(), caller.node.pull(&image)?];
                 Ok(stream::iter(names.map(|name| Ok(ImageServicePullResponse { name }))).boxed())
