@@ -22,6 +22,9 @@ use crate::probe::facts::{Answer, NodeFact};
 use crate::probe::pod_network;
 use crate::runtime::context::Context;
 
+/// The settings that select the address of a Node. They do not affect the network of the host.
+const NODE_ADDRESS: [&str; 2] = ["machine.kubelet.nodeIP", "KubeNodeConfig"];
+
 /// Name prefixes of the Talos controllers that turn settings into Kubernetes components.
 const RENDERERS: [&str; 6] = [
     "k8s.ControlPlane",
@@ -159,9 +162,7 @@ pub(super) async fn check_entries(
 /// Checks that Talos can use the settings on trial. If it cannot, the kubelet and the static pods
 /// keep running with their previous settings, and do not start after the next boot.
 async fn check_components(talos: &TalosClient, plan: &Plan) -> Result<(), Unhealthy> {
-    if !plan.entries.iter().any(restarts_one)
-        && !changes(plan, ["machine.kubelet.nodeIP", "KubeNodeConfig"])
-    {
+    if !plan.entries.iter().any(restarts_one) && !changes(plan, NODE_ADDRESS) {
         return Ok(());
     }
     let (stale, failing) = tokio::try_join!(talos.stale_node_ip(), talos.failing_controllers())
@@ -222,7 +223,10 @@ async fn check_network(
     state: &mut State,
 ) -> Result<(), Unhealthy> {
     let plan = &planned.plan;
-    if !plan.entries.iter().any(is_network) {
+    let is_host_network = |entry: &ConfigurationEntry| {
+        is_network(entry) && !NODE_ADDRESS.contains(&entry.map.as_str())
+    };
+    if !plan.entries.iter().any(is_host_network) {
         return Ok(());
     }
     let answers = talos.name_servers().await.map_err(|error| {
