@@ -170,7 +170,7 @@ fn omissions(value: &Value) -> Vec<(String, Value)> {
         let mut nested = omissions(member);
         match member.as_array().map(Vec::as_slice) {
             Some([first @ .., _]) if !first.is_empty() => {
-                nested.push(("last".to_owned(), json!(first)))
+                nested.push(("last".to_owned(), json!(first)));
             }
             Some([plugin]) if key == "admissionControl" => {
                 nested.extend(
