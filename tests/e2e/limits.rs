@@ -213,8 +213,15 @@ fn import_rejects_oversized_files_and_prints_valid_ones_as_json() {
         };
         for (name, text, limit) in oversized() {
             let ran = import(&text).await;
+            let message = match limit {
+                // The input can be another kind of file than a patch.
+                Limit::Size => format!(
+                    "the file exceeds the size limit of {PATCH_LIMIT} bytes. Split a patch into several files"
+                ),
+                other => other.to_string(),
+            };
             assert!(
-                ran.code == 1 && ran.stdout.is_empty() && ran.stderr.contains(&limit.to_string()),
+                ran.code == 1 && ran.stdout.is_empty() && ran.stderr.contains(&message),
                 "{name}: {ran:?}"
             );
         }
