@@ -61,7 +61,7 @@ pub(crate) fn before_reboot(
     boot: Option<&str>,
 ) -> Staging {
     let is_staged = |m: &TalosMachine| {
-        m.awaiting_boot().is_some() || on_record(m).iter().any(|own| own.boot_id.is_some())
+        m.awaiting_boot().is_some() || on_record(m).iter().any(|entry| entry.boot_id.is_some())
     };
     match await_staging(ctx, timer, subject, machines, boot) {
         Some(message) => Staging::Awaited(message),
@@ -109,7 +109,7 @@ fn await_staging(
     let in_flight =
         super::progress::names(operation.entries(), |m| m.phase == OperationPhase::Running);
     // A machine that restarted for another cause may have applied its staged changes already.
-    let staged_in = on_record(machine).iter().flat_map(|own| &own.boot_id);
+    let staged_in = on_record(machine).iter().flat_map(|entry| &entry.boot_id);
     let mut staged_in = staged_in.chain(machine.awaiting_boot().map(|applied| &applied.boot_id));
     let has_booted = boot.is_some_and(|boot| staged_in.any(|staged_in| staged_in != boot));
     let mut pending = if has_booted && applies_configuration(operation) {

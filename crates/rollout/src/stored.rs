@@ -172,7 +172,7 @@ pub fn restores_workloads_at_boot(machine: &TalosMachine) -> bool {
 fn boot_entries(machine: &TalosMachine) -> impl Iterator<Item = String> {
     let staged = staged(machine).map(|own| title(&own.map, &own.key));
     let pending = machine.pending_boot_changes().iter();
-    let pending = pending.map(|own| title(&own.map, &own.key));
+    let pending = pending.map(|entry| title(&entry.map, &entry.key));
     // Unless the loss began with a reboot, the applied value is the cause and not its correction.
     let has_rebooted = machine
         .recovery()

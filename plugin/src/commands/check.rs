@@ -126,7 +126,7 @@ fn add_review(
     source: Option<&String>,
 ) -> Result<(), Error> {
     let [stored, wanted]: [Vec<&Value>; 2] =
-        [old, new].map(|all| all.iter().map(|own| &own.object).collect());
+        [old, new].map(|all| all.iter().map(|manifest| &manifest.object).collect());
     let review = ichor_manifests::review(&stored, &wanted, ichor_clock::now());
     let review = review.map_err(|error| Error::failed(error.to_string()))?;
     report.objects += new.len();

@@ -351,7 +351,7 @@ pub(super) fn assess(
         .filter(|own| own.is_open() && own.boot_id.is_none())
         .collect();
     let is_monitored = !unstages
-        && ((machine.is_control_plane() && open.iter().any(|own| restarts_one(own)))
+        && ((machine.is_control_plane() && open.iter().any(|entry| restarts_one(entry)))
             || queue::is_canary(&machine, &open, read.all));
     let waited = state
         .timers

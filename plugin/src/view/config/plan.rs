@@ -194,7 +194,7 @@ impl Report {
         let changes = groups
             .flat_map(|group| &group.changes)
             .filter(|own| which(own));
-        let paths: BTreeSet<_> = changes.map(|own| own.path.as_str()).collect();
+        let paths: BTreeSet<_> = changes.map(|change| change.path.as_str()).collect();
         paths.into_iter().collect()
     }
 
