@@ -265,6 +265,9 @@ pub struct TrialStatus {
     /// Whether the machine rebooted or another control plane failed during the trial, or the agent missed the start of the trial and then found the machine healthy. If such a trial is reverted, it is repeated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disturbed: bool,
+    /// Whether none of the machine's name servers responded before the trial. Their silence then does not revert a change of other network settings.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub name_servers_silent: bool,
 }
 
 /// One run of the agent's container.

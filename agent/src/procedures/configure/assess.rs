@@ -75,6 +75,8 @@ pub(super) struct Observed {
     pub baseline: Option<Box<Recovery>>,
     /// Empty unless a network trial is about to begin, and can be checked with these pods.
     pub reachable_pods: Vec<PodEndpoint>,
+    /// Whether the name servers were checked, and none responded.
+    pub name_servers_silent: bool,
     /// The client for the machine's cluster and the name of its Node, if both are known.
     pub node: Option<(kube::Client, String)>,
 }
@@ -423,6 +425,7 @@ pub(super) fn assess(
         obstacle: None,
         baseline: None,
         reachable_pods: Vec::new(),
+        name_servers_silent: false,
         node: None,
         boot_id: boot_id.map(str::to_owned),
         settles_in: Some(read.settles_in).filter(|left| !left.is_zero()),

@@ -15,7 +15,6 @@ use serde_json::Value;
 
 use self::Unhealthy::Dependency;
 use super::planning::Planned;
-use super::state::State;
 use crate::probe::api_server;
 use crate::probe::etcd::Observation;
 use crate::probe::facts::{Answer, NodeFact};
@@ -120,13 +119,14 @@ pub(super) fn check_machine(
 }
 
 /// Checks the components, name servers, time servers and volumes that the unverified entries configure.
+/// Sets `name_servers_silent` if no name server responds.
 pub(super) async fn check_entries(
     ctx: &Context,
     machine: &TalosMachine,
     talos: &TalosClient,
     planned: &Planned,
     recorded: &[ConfigurationEntry],
-    state: &mut State,
+    name_servers_silent: &mut bool,
 ) -> Result<(), Unhealthy> {
     let plan = &planned.plan;
     if plan.trial == Trial::Runs {
@@ -143,7 +143,7 @@ pub(super) async fn check_entries(
             _ => Unhealthy::Machine(cause.to_string()),
         });
     }
-    check_network(talos, planned, state).await?;
+    check_network(machine, talos, planned, name_servers_silent).await?;
     if plan.trial == Trial::Runs
         && let Some(record) = machine.status.as_ref().and_then(|s| s.recovery.as_ref())
     {
@@ -218,9 +218,10 @@ async fn check_pod_network(ctx: &Context, record: &Recovery) -> Result<(), Unhea
 
 /// Checks DNS and NTP during a network trial. A machine runs without them, but cannot boot again.
 async fn check_network(
+    machine: &TalosMachine,
     talos: &TalosClient,
     planned: &Planned,
-    state: &mut State,
+    name_servers_silent: &mut bool,
 ) -> Result<(), Unhealthy> {
     let plan = &planned.plan;
     let is_host_network = |entry: &ConfigurationEntry| {
@@ -232,13 +233,14 @@ async fn check_network(
     let answers = talos.name_servers().await.map_err(|error| {
         Unhealthy::Unknown(format!("failed to check the name servers: {error}"))
     })?;
-    let found = answers.is_empty() || answers.contains(&true);
+    *name_servers_silent = !answers.is_empty() && !answers.contains(&true);
     if plan.trial == Trial::None {
-        state.finds_names = found;
         return Ok(());
     }
-    if !found
-        && (state.finds_names || changes(plan, ["machine.network.nameservers", "ResolverConfig"]))
+    let trial = machine.status.as_ref().and_then(|s| s.trial.as_ref());
+    let were_silent = trial.is_some_and(|trial| trial.name_servers_silent);
+    if *name_servers_silent
+        && (!were_silent || changes(plan, ["machine.network.nameservers", "ResolverConfig"]))
     {
         return Err(Dependency(
             TrialReason::NameServersFailed,

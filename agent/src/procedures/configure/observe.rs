@@ -175,6 +175,7 @@ pub(super) async fn observe(
         kubernetes: kubernetes.as_ref().ok(),
     };
     let (mut record, mut unchecked, mut repair) = (Record::of(&machine), Vec::new(), None);
+    let mut name_servers_silent = false;
     let (planned, health, boot_id) = match (&target, &talos) {
         (TargetFact::Answers(answer), Some(talos))
             if machine.identity().node_id.as_ref() == Some(&answer.node_id) =>
@@ -198,7 +199,8 @@ pub(super) async fn observe(
             ) {
                 (Ok(()), Ok(planned)) => {
                     let checks = async {
-                        check_entries(ctx, &machine, talos, planned, &recorded, state).await?;
+                        let silent = &mut name_servers_silent;
+                        check_entries(ctx, &machine, talos, planned, &recorded, silent).await?;
                         check_dns(ctx, &machine, &patches, planned, cluster.is_local()).await
                     };
                     Box::pin(checks)
@@ -263,6 +265,7 @@ pub(super) async fn observe(
     let now = ctx.clock.now();
     let (mut observed, is_starting) = assess(readings, state, &ctx.settings, now);
     observed.unchecked = unchecked;
+    observed.name_servers_silent = name_servers_silent;
     if let (Ok(client), NodeFact::Present { name, .. }) = (kubernetes, node) {
         observed.node = Some((client, name));
     }

@@ -82,6 +82,7 @@ impl Request for Reconfigure {
                 if plan.trial == Trial::None {
                     trial.started_at = Some(stamp());
                     trial.disturbed = false;
+                    trial.name_servers_silent = observed.name_servers_silent;
                     status.conditions.retain(|c| c.type_ != TRIAL_UNHEALTHY);
                     if let Some(record) = &mut status.recovery {
                         record.reachable_pods.clone_from(&observed.reachable_pods);

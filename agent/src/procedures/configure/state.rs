@@ -45,8 +45,6 @@ pub struct State {
     pub(super) has_awaited_status: bool,
     /// The running trial was not watched during its first minutes.
     pub(super) is_found_late: bool,
-    /// The machine's name servers responded before the trial.
-    pub(super) finds_names: bool,
     /// The last request was withdrawn, because the final check had another result than the first.
     pub(super) was_withdrawn: bool,
     /// The lock was acquired for a harmless change, without a check that the membership is stable.
@@ -66,7 +64,6 @@ impl State {
             was_late: false,
             has_awaited_status: false,
             is_found_late: false,
-            finds_names: true,
             was_withdrawn: false,
             has_limited_lock: false,
         }

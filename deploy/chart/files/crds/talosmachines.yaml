@@ -1634,6 +1634,11 @@ spec:
                       or the agent missed the start of the trial and then found the machine healthy. If
                       such a trial is reverted, it is repeated.
                     type: boolean
+                  nameServersSilent:
+                    description: >-
+                      Whether none of the machine's name servers responded before the trial. Their
+                      silence then does not revert a change of other network settings.
+                    type: boolean
                   retries:
                     default: 0
                     description: >-

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use ichor_api::TalosMachine;
 use ichor_api::machine::EntryState;
 use ichor_fake_talos::TalosVersion::{V1_13, V1_14};
+use ichor_talos::ApplyMode;
 use serde_json::json;
 
-use super::fixture::{History, changes, on_cluster, stays, until_unlocked};
+use super::fixture::{History, changes, crash_agents, on_cluster, stays, until_unlocked};
 use super::{
     CONTROL_PLANES, SYSCTL, WORKERS, configs, create, delete, document, entries, example,
     has_entry, having, replace, until, until_not_applied, until_unpatched,
@@ -88,6 +89,23 @@ fn broken_network_dns_or_ntp_config_is_reverted_and_valid_config_stays() {
         assert_eq!(having(world, "mtu: 9000"), WORKERS);
         remove(world, "mtu").await;
         assert_eq!(configs(world, WORKERS), before);
+    });
+}
+
+#[test]
+fn name_servers_that_were_silent_do_not_revert_a_trial_after_an_agent_restart() {
+    on_cluster(Single, 1, V1_14, async |world| {
+        let worker = world.machine("worker-1");
+        let silent = document("ResolverConfig", "nameservers: [{address: 203.0.113.53}]");
+        let config = format!("{}\n---\n{silent}", worker.config());
+        worker.reconfigure(config, ApplyMode::Now);
+        let host = document("StaticHostConfig", "name: 192.0.2.9\nhostnames: [nas]");
+        create(world, "host", "worker-1", &host);
+        world.reach("after-Trial", "worker-1").await;
+        crash_agents(world);
+        until(world, "host", "Applied").await;
+        assert_eq!(having(world, "192.0.2.9"), ["worker-1"]);
+        remove(world, "host").await;
     });
 }
 
