@@ -118,10 +118,16 @@ pub async fn etcd(cluster: &Cluster, node: usize) -> Option<Damage> {
 pub async fn reboot(cluster: &Cluster, node: usize) -> Vec<Damage> {
     cluster.nodes.power_off(node).await.unwrap();
     cluster.nodes.power_on(node).await.unwrap();
-    match etcd(cluster, node).await {
-        Some(damage) => vec![damage],
-        None => new_pods(cluster).await,
+    if let Some(damage) = etcd(cluster, node).await {
+        return vec![damage];
     }
+    // No firewall applies to this connection, so a closed port only means that the boot is unfinished.
+    let listens = format!(
+        "ip netns exec {} bash -c '</dev/tcp/127.0.0.1/6443'",
+        name(node)
+    );
+    assert!(succeeds(cluster, 150, &listens).await);
+    new_pods(cluster).await
 }
 
 /// Starts a pod with a new image on each Node, and resolves a name from it.
