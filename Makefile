@@ -161,7 +161,6 @@ crds:
 
 GENERATORS := reference_is_current reference_page_is_current the_charts_files_are_current the_schema_files_are_current
 generate: crds
-	UPDATE=1 $(TESTS) --test talos-api -- compatibility_table_is_current
 	UPDATE=1 $(TESTS) $(UNIT) --test e2e -- $(GENERATORS)
 
 install:

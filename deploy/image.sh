@@ -7,6 +7,7 @@
 #        image.sh ARCH...               build for these architectures
 #        image.sh check ARCH...         print the missing prerequisites
 #        image.sh files ARCH DIRECTORY  write only the image's files, for the Dockerfile
+#        image.sh debug ARCH            pack this host's debug agent, which has the switches for tests
 # shellcheck source=deploy/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 cd "$root"
@@ -59,10 +60,21 @@ files() {
   for crates in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*; do flags+=$'\x1f'--remap-path-prefix=$crates=/crates; done
   CARGO_ENCODED_RUSTFLAGS=$flags$'\x1f'--remap-path-prefix=$PWD=/ichor \
     cargo ${auditable:+auditable} $build --release --locked --target "$target" --package ichor-agent --no-default-features
-  mkdir -p "$2/etc/ssl/certs"
+  system_files "$2"
   cp "$target_dir/$target/release/ichor-agent" "$2/"
-  cp "$certificates" "$2/etc/ssl/certs/ca-certificates.crt"
-  printf 'ichor:x:65532:65532::/:/ichor-agent\n' >"$2/etc/passwd"
+}
+
+system_files() {
+  mkdir -p "$1/etc/ssl/certs"
+  cp "$certificates" "$1/etc/ssl/certs/ca-certificates.crt"
+  printf 'ichor:x:65532:65532::/:/ichor-agent\n' >"$1/etc/passwd"
+}
+
+debug_files() {
+  rm -rf "$2"
+  system_files "$2"
+  strip -o "$2/ichor-agent" "$target_dir/debug/ichor-agent"
+  ldd "$2/ichor-agent" | grep -o '/[^ ]*' | xargs -I {} install -D {} "$2{}"
 }
 
 # blob TYPE FILE: stores FILE under its digest. Sets $digest, and $blob to its descriptor.
@@ -72,9 +84,10 @@ blob() {
   mv "$2" "$layout/blobs/sha256/$digest"
 }
 
+# image ARCH [FILES ARCHIVE]: FILES is the function that writes the image's files.
 image() {
-  local layout=target/image/$1 archive=target/image/ichor-agent_linux_$1.tar digest blob config layers
-  files "$1" "$layout/files"
+  local layout=target/image/$1 archive=${3:-target/image/ichor-agent_linux_$1.tar} digest blob config layers
+  "${2:-files}" "$1" "$layout/files"
   rm -rf "$layout"/{blobs,*.json}; mkdir "$layout/blobs"{,/sha256}
   pack "$layout/files" >"$layout/layer"
   rm -r "$layout/files"
@@ -104,6 +117,7 @@ files)
   choose "$2" || die "$lacks"
   files "$2" "$3"
   ;;
+debug) image "$2" debug_files target/image/debug.tar ;;
 check)
   shift
   for architecture; do choose "$architecture" || echo "$lacks"; done

@@ -6,6 +6,7 @@ pub mod cluster_dns;
 pub mod components;
 pub mod control_plane;
 pub mod directories;
+pub mod dry_run;
 pub mod etcd;
 pub mod facts;
 pub mod health;

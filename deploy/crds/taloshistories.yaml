@@ -52,6 +52,12 @@ spec:
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                           type: array
+                        pins:
+                          description: The value of `spec.talos.pins`.
+                          items:
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          type: array
                         version:
                           description: The value of `spec.talos.version`.
                           nullable: true
@@ -177,6 +183,12 @@ spec:
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
                           type: array
+                        pins:
+                          description: The value of `spec.talos.pins`.
+                          items:
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          type: array
                         version:
                           description: The value of `spec.talos.version`.
                           nullable: true
@@ -291,6 +303,12 @@ spec:
                 properties:
                   installers:
                     description: The value of `spec.upgrades.installers`.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    type: array
+                  pins:
+                    description: The value of `spec.talos.pins`.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true

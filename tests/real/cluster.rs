@@ -23,6 +23,7 @@ mod reboot;
 mod recovery;
 mod talos_upgrade;
 mod timeline;
+mod untested;
 mod upgrade;
 mod upkeep;
 mod virtual_ip;

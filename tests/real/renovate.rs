@@ -7,7 +7,9 @@ use axum::http::{Method, StatusCode, Uri};
 use ichor_bed::assets::workspace_root;
 use serde_json::{Value, json};
 
-const TALOS: [&str; 6] = [
+const TALOS: [&str; 8] = [
+    "v1.13.9",
+    "v1.13.10",
     "v1.14.1",
     "v1.14.2",
     "v1.15.0",
@@ -46,7 +48,7 @@ async fn versions(method: Method, uri: Uri) -> (StatusCode, Json<Value>) {
 }
 
 #[tokio::test]
-async fn renovate_proposes_each_minor_version_of_both_fields() {
+async fn renovate_proposes_each_minor_version_of_both_fields_and_leaves_a_pin() {
     let programs = std::env::var("ICHOR_RENOVATE").expect("run: make proof SHARDS=renovate");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -56,7 +58,7 @@ async fn renovate_proposes_each_minor_version_of_both_fields() {
         {"matchDatasources": ["docker", "github-releases"], "registryUrls": [url]},
         {"matchDatasources": ["docker"], "overridePackageName": "siderolabs/kubelet"},
     ]});
-    let script = r#"cp -R "$0/flux" repository && cd repository && cp "$0/renovate.json" . && git init -q && git add . && renovate --platform=local"#;
+    let script = r#"cp -R "$0/flux" repository && cd repository && sed -i 's/# pins:/pins:/' talos/demo/cluster.yaml && grep -q '^    pins:' talos/demo/cluster.yaml && cp "$0/renovate.json" . && git init -q && git add . && renovate --platform=local"#;
     let mut shell = tokio::process::Command::new("sh");
     shell
         .args(["-c", script])

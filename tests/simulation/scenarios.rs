@@ -42,6 +42,7 @@ mod output_formats;
 mod pace;
 mod partial_failures;
 mod patches;
+mod pins;
 mod progress;
 mod reboots;
 mod recovery;

@@ -1,22 +1,25 @@
-//! Keeps the upgrade planner's compatibility table equal to Talos' library.
+//! Compares the upgrade planner's formula with Talos' library.
 
-use serde_json::Value;
+use ichor_upgrade::Minor;
+use ichor_upgrade::compatibility::{self, Range};
+use serde_json::{Value, json};
 
 use crate::conformance::conformance;
 
-const TABLE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../crates/upgrade/src/compatibility.jsonl"
-);
-
 #[tokio::test]
-async fn the_compatibility_table_is_current() {
+async fn the_formula_matches_every_version_that_talos_knows() {
     let rows: Vec<Value> = conformance(&["compatibility"]).await;
-    let expected: String = rows.iter().map(|row| row.to_string() + "\n").collect();
-    let stored = std::fs::read_to_string(TABLE).unwrap();
-    if stored != expected && std::env::var_os("UPDATE").is_some() {
-        return std::fs::write(TABLE, expected).unwrap();
-    }
-    assert_eq!(stored, expected, "run make generate");
-    assert_eq!(ichor_upgrade::compatibility::releases().len(), rows.len());
+    let minor = |Minor(major, minor)| json!([major, minor]);
+    let range = |Range(oldest, newest)| json!([minor(oldest), minor(newest)]);
+    let newest = compatibility::newest_tested(ichor_api::upgrade::Component::Talos);
+    let computed = (12..=newest.1).map(|number| {
+        let talos = Minor(1, number);
+        json!({
+            "talos": minor(talos),
+            "etcd": compatibility::etcd(talos).map(minor),
+            "installsOver": range(compatibility::installs_over(talos)),
+            "kubernetes": range(compatibility::kubernetes(talos)),
+        })
+    });
+    assert_eq!(rows, computed.collect::<Vec<_>>());
 }

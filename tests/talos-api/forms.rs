@@ -30,7 +30,7 @@ async fn verdicts(configs: &[String]) -> Vec<Verdict> {
 }
 
 fn kinds() -> impl Iterator<Item = &'static Type> {
-    schema::newest()
+    schema::newest_tested()
         .children
         .iter()
         .filter(|kind| kind.name != LEGACY)
@@ -76,7 +76,7 @@ fn mixture(seed: u64, focus: &[&'static str], density: f64, share: f64) -> Strin
 
 #[tokio::test]
 async fn fields_and_documents_conflict_as_in_talos() {
-    let fields = leaves(schema::newest().child(LEGACY), &[LEGACY]);
+    let fields = leaves(schema::newest_tested().child(LEGACY), &[LEGACY]);
     // Each field alone beside all kinds, and then in random company.
     let cases = [(0.0, 1.0), (0.6, 0.4), (0.9, 0.4)].into_iter();
     let cases = cases.flat_map(|case| fields.iter().map(move |focus| (focus, case)));

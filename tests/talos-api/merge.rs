@@ -38,7 +38,13 @@ fn said(name: usize, text: &str) -> ParsedPatch {
         "spec": {"clusterRef": {"name": "demo"}, "target": {"machines": ["m"]}, "patch": text, "allow": guarded_paths().collect::<Vec<_>>()},
     });
     let mut said = ParsedPatch::new(serde_json::from_value(patch).unwrap());
-    said.entries = said.entries.or_else(|_| secrets(text, &Unencrypted));
+    said.entries = said.entries.or_else(|_| {
+        secrets(
+            text,
+            &ichor_machine_config::Consent::default(),
+            &Unencrypted,
+        )
+    });
     said
 }
 
@@ -183,7 +189,7 @@ fn stack(seed: u64, focus: &Path, refused: &[Path], configs: &[(String, Vec<Path
             };
             if let Some((_, current)) = documents(&config).unwrap().into_iter().find(is_target) {
                 generator.delete(
-                    schema::newest().child(focus[0]),
+                    schema::newest_tested().child(focus[0]),
                     &mut document,
                     &current,
                     &focus[1..],
@@ -227,7 +233,7 @@ async fn compare_with_talos(seed: u64, stacks: usize) {
     configs.push(configs[2].clone() + "---\napiVersion: v1alpha1\nkind: SysctlConfig\n---\napiVersion: v1alpha1\nkind: SysfsConfig\n");
     let forms: Vec<_> = configs.iter().map(|config| other_forms(config)).collect();
     let configs: Vec<_> = configs.into_iter().zip(forms).collect();
-    let (accepted, refused) = fields(schema::newest());
+    let (accepted, refused) = fields(schema::newest_tested());
     let outermost = |path: &Path| {
         (1..=path.len())
             .map(|length| path[..length].to_vec())
@@ -349,7 +355,7 @@ fn every_field_is_accepted_unless_it_is_documented_as_refused() {
 
 #[tokio::test]
 async fn random_patches_merge_as_in_talos_and_are_undone() {
-    let (accepted, _) = fields(schema::newest());
+    let (accepted, _) = fields(schema::newest_tested());
     compare_with_talos(7, accepted.len() / 4).await;
     if std::env::var_os("ICHOR_LONG").is_some() {
         compare_fifty_thousand_stacks();

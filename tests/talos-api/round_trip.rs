@@ -112,7 +112,11 @@ fn check_adoption(manifests: &Manifests, machine: &Machine) -> Result<(), String
         let is_own = |secret: &&Value| secret["metadata"]["name"] == patch["metadata"]["name"];
         if let Some(secret) = manifests.secrets.iter().find(is_own) {
             let text = secret["stringData"]["patch"].as_str().unwrap();
-            said.entries = secrets(text, &Unencrypted);
+            said.entries = secrets(
+                text,
+                &ichor_machine_config::Consent::default(),
+                &Unencrypted,
+            );
         }
         said.entries.as_ref().map_err(ToString::to_string)?;
         patches.push(said);

@@ -82,7 +82,8 @@ fn applying_an_export_changes_no_object() {
             item["metadata"]["annotations"] = json!({"example.test/note": note});
         }
         let [cluster, .., worker, _] = &mut items[..] else { panic!("{items:?}") };
-        cluster["metadata"]["annotations"][ichor_api::names::ALLOW_UNTESTED] = json!("v1.15");
+        cluster["metadata"]["annotations"][ichor_api::names::SKIP_STORAGE_WAIT] = json!("true");
+        cluster["spec"]["talos"]["pins"] = json!([{"target": {"machines": ["absent"]}, "version": "v1.13.9"}]);
         cluster["spec"]["configuration"] = json!({"settle": "24h"});
         cluster["spec"]["rollout"] = json!({"paused": flags[2].then_some(true), "allowDowntime": flags[1], "windows": [{"schedule": "*/5 2 * * 0", "duration": "4h"}]});
         worker["metadata"]["annotations"][ichor_api::names::MAY_BE_OFF] = json!("true");

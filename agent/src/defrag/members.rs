@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use futures::future::join_all;
-use ichor_rules::etcd::database::{Quota, percent};
+use ichor_rules::etcd::database::{MEMBER_KIND, Quota, percent};
 use ichor_talos::address::NodeAddress;
 use ichor_talos::model::AlarmKind;
 use ichor_talos::{CallError, TalosConfig};
 use ichor_text::shell::Command;
-use serde_json::json;
+use ichor_yaml_edit::File;
 
 use crate::workstation::connect;
 use crate::workstation::error::Error;
@@ -59,6 +59,8 @@ pub(super) struct Member {
     size: i64,
     size_in_use: i64,
     quota: Option<i64>,
+    /// Read only from a full member.
+    has_etcd_document: bool,
 }
 
 impl Member {
@@ -70,7 +72,17 @@ impl Member {
             client.etcd_argument(Quota::ARGUMENT),
             client.virtual_ips()
         )?;
+        let quota = Quota::from_argument(quota.as_deref()).bytes();
+        let has_document = |text: String| File::read(&text)?.find(Some(MEMBER_KIND));
+        let has_etcd_document = percent(status.db_size, quota) >= Some(FULL_PERCENT)
+            && client
+                .configuration()
+                .await
+                .ok()
+                .and_then(has_document)
+                .is_some();
         Ok(Self {
+            has_etcd_document,
             id: status.member_id.0,
             name,
             address,
@@ -80,7 +92,7 @@ impl Member {
             applied: status.applied_index,
             size: status.db_size,
             size_in_use: status.db_size_in_use,
-            quota: Quota::from_argument(quota.as_deref()).bytes(),
+            quota,
         })
     }
 }
@@ -209,8 +221,7 @@ impl Etcd {
             .unwrap_or_default()
             .max(full.size)
             .saturating_mul(2);
-        let patch =
-            json!({"cluster": {"etcd": {"extraArgs": {Quota::ARGUMENT: quota.to_string()}}}});
+        let patch = Quota::patch(quota, full.has_etcd_document);
         let hosts: Vec<_> = self
             .members
             .iter()
@@ -238,6 +249,19 @@ mod tests {
         Etcd {
             members: members.collect(),
             ..Etcd::default()
+        }
+    }
+
+    #[test]
+    fn advice_about_the_quota_uses_the_form_of_the_full_member() {
+        for has_etcd_document in [false, true] {
+            let mut etcd = three();
+            etcd.members[1].size = 100;
+            etcd.members[1].has_etcd_document = has_etcd_document;
+            let Err(Refusal::StillFull(_, command)) = etcd.check_room() else {
+                panic!("the member is full");
+            };
+            assert_eq!(command.to_string().contains(MEMBER_KIND), has_etcd_document);
         }
     }
 

@@ -15,7 +15,6 @@ use ichor_api::api_server::Handover;
 use ichor_api::conditions::{BlockedReason, IntentStep};
 use ichor_machine_config::virtual_ip::{Withdrawn, is_withdrawn, restore, withdraw};
 use ichor_rules::peers::is_peer;
-use ichor_upgrade::{Minor, Version};
 use kube::ResourceExt as _;
 use sha2::{Digest as _, Sha256};
 
@@ -31,9 +30,6 @@ use crate::runtime::time::{elapsed, stamp};
 use crate::runtime::waiters::Priority;
 use crate::status::overwrite::{self, Overwritten};
 use crate::status::{events, write};
-
-/// The Talos versions on which `tests/real/cluster/virtual_ip.rs` tests the handover.
-const PROVEN: [Minor; 2] = [Minor(1, 13), Minor(1, 14)];
 
 /// How often a handover that was not sent is tried again.
 const RETRIES: u8 = 2;
@@ -98,15 +94,9 @@ fn skip<S>(ctx: &Context, run: &mut Run<S>) {
 }
 
 /// The address and the configuration to try on a machine that holds `addresses`, if that is supported.
-pub fn trial(
-    talos: &str,
-    configuration: &str,
-    addresses: &[IpAddr],
-) -> Option<(IpAddr, Withdrawn)> {
+pub fn trial(configuration: &str, addresses: &[IpAddr]) -> Option<(IpAddr, Withdrawn)> {
     match addresses {
-        [address] if PROVEN.contains(&talos.parse::<Version>().ok()?.minor()) => {
-            Some((*address, withdraw(configuration, *address)?))
-        }
+        [address] => Some((*address, withdraw(configuration, *address)?)),
         _ => None,
     }
 }
@@ -143,10 +133,7 @@ async fn prepare<S>(ctx: &Context, machine: &TalosMachine) -> Result<Option<Appl
         None if was_movable => return Err(Obstacle::Unreadable),
         None => return Ok(None),
     };
-    let version = machine.talos_version();
-    let Some((address, withdrawn)) =
-        version.and_then(|version| trial(version, &live.active, &live.addresses))
-    else {
+    let Some((address, withdrawn)) = trial(&live.active, &live.addresses) else {
         return Ok(None);
     };
     let (Ok(all), Ok(client), Ok(config)) = (

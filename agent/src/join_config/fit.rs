@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 
 use ichor_api::MachineRole;
 use ichor_machine_config::base::InstallDisk;
+use ichor_machine_config::unknown::guards::protected_documents;
 use ichor_talos::model::Disk;
 use ichor_text::printable;
-use ichor_upgrade::Minor;
+use ichor_upgrade::{Minor, Version};
 use ichor_yaml_edit::File;
 use serde_json::Value;
 
 use super::versions::{installer, with_images};
-use crate::probe::authority::Authority;
+use crate::probe::authority::{Authority, ETCD_CA};
 
 const DISK_SELECTORS: [&str; 9] = [
     "busPath", "modalias", "model", "name", "serial", "size", "type", "uuid", "wwid",
@@ -52,8 +53,10 @@ pub enum Misfit {
     #[error(
         "{0} differs from the running machines, so the configuration is outdated or belongs to another cluster"
     )]
-    Cluster(&'static str),
-    #[error("a control plane needs the certificate and the key of etcd's CA (cluster.etcd.ca)")]
+    Cluster(String),
+    #[error(
+        "a control plane needs the certificate and the key of etcd's CA (cluster.etcd.ca or EtcdCAConfig)"
+    )]
     NoEtcdCa,
     #[error("the install disk is {wanted}, but the machine has only {found}")]
     Disk { wanted: String, found: String },
@@ -61,6 +64,8 @@ pub enum Misfit {
     NoDisk(&'static str),
     #[error("the installer image is for Talos v{installer}, but the cluster runs v{running}")]
     Installer { installer: Minor, running: Minor },
+    #[error("the machine is pinned to Talos {0}, which does not accept the configuration: {cause}", cause = printable(.1))]
+    Pin(Version, String),
     #[error("the host name {0} belongs to another machine, and spec.nodeName does not replace it")]
     HostName(String),
     #[error("the static address {0} belongs to {1}")]
@@ -128,12 +133,10 @@ fn field<'f>(file: &'f File<'_>, kind: Option<&str>, path: &[&str]) -> Option<&'
         .filter(|text| !text.is_empty())
 }
 
-/// A newer Talos keeps this CA in a document, whose fields Ichor does not know.
 fn has_etcd_ca(file: &File<'_>) -> bool {
     let is_set = |part| field(file, None, &["cluster", "etcd", "ca", part]).is_some();
-    let is_its_kind = |kind: &str| kind.starts_with("Etcd") && kind.contains("CA");
-    let is_its_document = |own: &Value| own["kind"].as_str().is_some_and(is_its_kind);
-    (is_set("crt") && is_set("key")) || file.values().iter().any(is_its_document)
+    let is_in_document = |part| field(file, Some(ETCD_CA), &["issuingCA", part]).is_some();
+    (is_set("crt") && is_set("key")) || (is_in_document("cert") && is_in_document("key"))
 }
 
 fn check_cluster(file: &File<'_>, running: &File<'_>) -> Result<(), Misfit> {
@@ -142,18 +145,31 @@ fn check_cluster(file: &File<'_>, running: &File<'_>) -> Result<(), Misfit> {
             .zip(read(running))
             .is_some_and(|(own, expected)| own != expected)
     };
+    let (joining, member) = (file.values(), running.values());
+    let is_different = |document: &&Value| {
+        let mut theirs = protected_documents(&member);
+        document["kind"] != ETCD_CA
+            && theirs.any(|other| {
+                (&other["kind"], &other["name"]) == (&document["kind"], &document["name"])
+                    && other != *document
+            })
+    };
+    let has_same_role = !differs(|file| field(file, None, &["machine", "type"]));
     let setting = if differs(|file| field(file, None, &["machine", "ca", "crt"])) {
         "the Talos CA (machine.ca)"
-    } else if Authority::of(&file.values()).conflicts_with(&Authority::of(&running.values())) {
+    } else if Authority::of(&joining).conflicts_with(&Authority::of(&member)) {
         "the Kubernetes CA (cluster.ca or KubeAPIServerCAConfig)"
-    } else if differs(|file| field(file, None, &["cluster", "etcd", "ca", "crt"])) {
-        "etcd's CA (cluster.etcd.ca)"
+    } else if Authority::of_etcd(&joining).conflicts_with(&Authority::of_etcd(&member)) {
+        "etcd's CA (cluster.etcd.ca or EtcdCAConfig)"
     } else if differs(cluster_id) {
         "the cluster ID (cluster.id or DiscoveryIdentityConfig)"
+    } else if has_same_role && let Some(document) = protected_documents(&joining).find(is_different)
+    {
+        document["kind"].as_str().unwrap_or_default()
     } else {
         return Ok(());
     };
-    Err(Misfit::Cluster(setting))
+    Err(Misfit::Cluster(printable(setting).into_owned()))
 }
 
 fn cluster_id<'f>(file: &'f File<'_>) -> Option<&'f str> {
@@ -426,10 +442,47 @@ mod tests {
             ("cluster: {etcd: {ca: {crt: a}}}\n", Some(Misfit::NoEtcdCa)),
             ("---\nkind: EtcdMemberConfig\n", Some(Misfit::NoEtcdCa)),
             ("cluster: {etcd: {ca: {crt: a, key: b}}}\n", None),
-            ("---\nkind: EtcdCAConfig\nissuingCA: {cert: a}\n", None),
+            (
+                "---\nkind: EtcdCAConfig\nissuingCA: {cert: a}\n",
+                Some(Misfit::NoEtcdCa),
+            ),
+            (
+                "---\nkind: EtcdCAConfig\nissuingCA: {cert: a, key: b}\n",
+                None,
+            ),
         ] {
             let text = format!("machine: {{type: controlplane}}\n{rest}");
             assert_eq!(adapt(&text, &fit).err(), refusal, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_documents_of_a_newer_talos_must_match_those_of_a_member() {
+        let text = |rest: &str| format!("machine: {{type: worker}}\n{rest}\n");
+        // The value is "-- a --" in base64.
+        let member = text(
+            "cluster: {etcd: {ca: {crt: LS0gYSAtLQ==}}}\n---\nkind: FutureIdentityConfig\nid: a",
+        );
+        for (rest, refused) in [
+            ("---\nkind: EtcdCAConfig\nissuingCA: {cert: -- a --}", None),
+            (
+                "---\nkind: EtcdCAConfig\nissuingCA: {cert: -- b --}",
+                Some("etcd's CA"),
+            ),
+            ("---\nkind: FutureIdentityConfig\nid: a", None),
+            (
+                "---\nkind: FutureIdentityConfig\nid: b",
+                Some("FutureIdentityConfig"),
+            ),
+        ] {
+            let error = adapt(&text(rest), &fit(&[], Some(&member))).err();
+            let error = error.map(|error| error.to_string());
+            assert_eq!(error.is_some(), refused.is_some(), "{rest}: {error:?}");
+            assert!(
+                error
+                    .unwrap_or_default()
+                    .starts_with(refused.unwrap_or_default())
+            );
         }
     }
 

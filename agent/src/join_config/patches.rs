@@ -11,9 +11,10 @@ use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::network::identity;
 use ichor_machine_config::{
     Class, Entry, ParsedPatch, Wanted, boot, due, forms, guarded_paths, inherit, is_held, is_of,
-    merge_all, on_record, risk, wanted,
+    is_unproven, merge_all, on_record, risk, wanted,
 };
 use ichor_talos::config::TalosConfig;
+use ichor_upgrade::Version;
 use kube::ResourceExt as _;
 
 use super::prepare::{Error, PEER_ATTEMPTS, Prepared, running_configuration};
@@ -78,7 +79,11 @@ pub(super) async fn add(
         .collect();
     let mut values = due(&patches, &blank, &peers);
     let has_patches = !values.is_empty();
-    let version = machine.talos_version();
+    // The boot medium applies the configuration, and the pinned version boots with it.
+    let versions = [machine.talos_version(), cluster.pinned_version(machine)].into_iter();
+    let version = versions
+        .flatten()
+        .min_by_key(|text| text.parse::<Version>().ok());
     let own: Vec<ParsedPatch> = patches
         .iter()
         .filter(|said| said.reaches(machine))
@@ -103,9 +108,12 @@ pub(super) async fn add(
         let is_same = |own: &&ConfigurationEntry| is_of(own, entry) && own.value == *value;
         let state = |peer: &TalosMachine| on_record(peer).iter().find(is_same).map(|own| own.state);
         let proves = |peer: &&TalosMachine| {
+            let recorded = on_record(peer).iter().find(is_same);
+            let needs_boot =
+                risk.class == Class::Reboot || recorded.is_some_and(|r| !r.unknown.is_empty());
             boot::is_ready(peer)
-                && state(peer) == Some(EntryState::Applied)
-                && (risk.class != Class::Reboot || peer.spec.role == machine.spec.role)
+                && recorded.is_some_and(|r| r.state == EntryState::Applied && !is_unproven(peer, r))
+                && (!needs_boot || peer.spec.role == machine.spec.role)
         };
         // Talos cannot encrypt a volume later.
         let provisions =
@@ -298,7 +306,7 @@ mod tests {
         let spec = json!({"clusterRef": {"name": "demo"}, "target": {"machines": ["cp-4"]}});
         ParsedPatch {
             patch: TalosConfigPatch::new("p", from_value(spec).unwrap()),
-            entries: secrets(text, &Plain),
+            entries: secrets(text, &ichor_machine_config::Consent::default(), &Plain),
         }
     }
 
@@ -311,7 +319,11 @@ mod tests {
         };
         let running = wanted(&patches, &machine);
         let plan = merge_all(&context, &[], &running, "machine: {}").unwrap();
-        patches[0].entries = secrets("machine: {sysctls: {a: untested}}", &Plain);
+        patches[0].entries = secrets(
+            "machine: {sysctls: {a: untested}}",
+            &ichor_machine_config::Consent::default(),
+            &Plain,
+        );
 
         // A peer named `down` does not respond.
         for (names, expected) in [

@@ -12,7 +12,7 @@ use ichor_talos::config::TalosConfig;
 use ichor_talos::maintenance::ProbeError;
 use ichor_talos::{CallError, TalosClient};
 use ichor_text::printable;
-use ichor_upgrade::Version;
+use ichor_upgrade::{Version, running};
 use kube::ResourceExt as _;
 
 use crate::join_config::addresses::static_addresses;
@@ -36,6 +36,8 @@ pub(crate) enum Error {
         "the first configuration lacks network settings that all healthy machines of this role have: {0}. Add them to a patch that targets the role, and wait until that patch is applied. If this machine does not need them, give it a patch that removes them with $patch: delete"
     )]
     Network(String),
+    #[error("{0} rejects the join configuration in a dry run: {cause}. Fix the configuration in the Secret of spec.talos.configSecretRef, or the patch that sets this value", cause = printable(.1))]
+    Rejected(String, String),
     #[error("cannot read the machine's disks: {0}")]
     Disks(CallError),
     #[error("cannot read the machine's platform: {0}")]
@@ -91,13 +93,15 @@ pub(crate) async fn configuration(
         Err(CallError::NotSupported(_)) => Vec::new(),
         disks => disks.map_err(Error::Disks)?,
     };
-    let like = peer_configuration(ctx, machine, machines, credentials).await?;
+    let like = peer_configuration(ctx, cluster, machine, machines, credentials).await?;
     let mut others: Vec<_> = healthy(machines)
         .filter(|other| other.metadata.uid != machine.metadata.uid && !other.is_being_deleted())
         .collect();
     // A machine with a new boot disk keeps its Node.
     let kept_name =
         ichor_rules::owners::replaced_member_id(machine).and_then(|_| node_name(machine, None));
+    let pin = cluster.pinned_version(machine);
+    let pin = pin.and_then(|version| version.parse::<Version>().ok());
     let fit = Fit {
         role: machine.spec.role,
         host_name: machine.spec.node_name.as_deref().or(kept_name.as_deref()),
@@ -108,6 +112,7 @@ pub(crate) async fn configuration(
         disks: &disks,
         versions: healthy(machines)
             .filter_map(talos_version)
+            .chain(pin.clone())
             .map(|version| version.minor())
             .collect(),
         like: like.as_deref(),
@@ -127,7 +132,7 @@ pub(crate) async fn configuration(
         .filter_map(talos_version)
         .min();
     let is_managed = repository.is_some() || cluster.target_version(Component::Talos).is_some();
-    let version = running.filter(|_| is_managed && fit.installs());
+    let version = (pin.clone().or(running.filter(|_| is_managed))).filter(|_| fit.installs());
     let platform = match version {
         Some(_) => client.version().await.map_err(Error::Platform)?.platform,
         None => String::new(),
@@ -153,6 +158,17 @@ pub(crate) async fn configuration(
             });
             prepared.text = text;
         }
+    }
+    if let Some(pin) = &pin {
+        let earlier = cluster
+            .upgrade_history()
+            .iter()
+            .filter(|r| r.component == Component::Kubernetes);
+        let kubelets = machines
+            .iter()
+            .filter_map(|m| running::version(m, Component::Kubernetes));
+        let known = kubelets.chain(earlier.filter_map(|record| record.to.as_ref()?.parse().ok()));
+        prepared.text = versions::for_pin(&prepared.text, pin, known).map_err(misfit)?;
     }
     check(&prepared.text, &fit).map_err(misfit)?;
     if let Some(conflict) = forms::conflicts(&prepared.text).pop() {
@@ -214,6 +230,7 @@ fn talos_version(machine: &TalosMachine) -> Option<Version> {
 /// follows a control plane.
 async fn peer_configuration(
     ctx: &Context,
+    cluster: &TalosCluster,
     machine: &TalosMachine,
     machines: &[TalosMachine],
     credentials: &TalosConfig,
@@ -222,6 +239,8 @@ async fn peer_configuration(
         .filter(|peer| peer.metadata.uid != machine.metadata.uid)
         // A worker must never choose the images of a control plane.
         .filter(|peer| peer.is_control_plane() || !machine.is_control_plane())
+        // A pinned worker may have an old kubelet.
+        .filter(|peer| cluster.pinned_version(peer).is_none())
         .collect();
     peers.sort_by_key(|peer| peer.spec.role != machine.spec.role);
     let mut failure = None;

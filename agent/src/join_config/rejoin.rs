@@ -4,17 +4,20 @@
 //! removal repeats the check until its first irreversible call, because the Secret can change.
 
 use ichor_api::common::{MESSAGE, one_line};
-use ichor_api::conditions::BlockedReason;
+use ichor_api::conditions::{BlockedReason, READY};
 use ichor_api::machine::RejoinCheck;
 use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_rules::{Check, Rule};
 use ichor_talos::maintenance::meet;
+use ichor_upgrade::running;
 use kube::ResourceExt as _;
 
 use crate::error::PassError;
-use crate::join_config::prepare::{self, Error};
+use crate::join_config::prepare::{self, Error, PEER_ATTEMPTS};
+use crate::probe::dry_run::{self, Verdict};
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
+use crate::runtime::seal::redact_all;
 use crate::status::write;
 
 /// Blocks the removal of a machine that is meant to join again, but could not.
@@ -58,36 +61,43 @@ pub async fn answer(
     }
     let mut result = None;
     if let Some(token) = requested {
-        let failure = why_not(ctx, key, &machine).await?;
+        let checked = evaluate(ctx, key, &machine).await?;
         result = Some(RejoinCheck {
             token: token.to_owned(),
-            passed: failure.is_none(),
-            message: failure.unwrap_or_default(),
+            passed: checked.is_ok(),
+            message: checked.map_or_else(
+                |why| why,
+                |unchecked| unchecked.unwrap_or_default().to_owned(),
+            ),
         });
     }
     Ok(write(&ctx.client, &machine, |status| status.rejoin_check = result).await?)
 }
 
-async fn why_not(
+/// The result of [`check`], with the error as a message.
+async fn evaluate(
     ctx: &Context,
     key: &Key,
     machine: &TalosMachine,
-) -> Result<Option<String>, PassError> {
+) -> Result<Result<Unchecked, String>, PassError> {
     let cluster = key.read_cluster(ctx).await?;
     let Some(cluster) = cluster else {
-        return Ok(Some(refusal(machine, "its TalosCluster does not exist")));
+        return Ok(Err(refusal(machine, "its TalosCluster does not exist")));
     };
     let machines = ctx.reader.machines_of(&key.namespace, &key.cluster).await?;
     let checked = check(ctx, machine, &cluster, &machines).await;
-    Ok(checked.err().map(|error| refusal(machine, error)))
+    Ok(checked.map_err(|error| refusal(machine, error)))
 }
+
+/// What a passed check could not tell.
+type Unchecked = Option<&'static str>;
 
 async fn check(
     ctx: &Context,
     machine: &TalosMachine,
     cluster: &TalosCluster,
     machines: &[TalosMachine],
-) -> Result<(), Error> {
+) -> Result<Unchecked, Error> {
     let credentials = ctx.credentials.talos(cluster).await?;
     let (address, deadline) = (&machine.spec.address, ctx.settings.etcd_deadline);
     let waits = machine.maintenance().is_some();
@@ -97,8 +107,32 @@ async fn check(
     } else {
         meet(&ctx.network, address, deadline).await?.1
     };
-    prepare::configuration(ctx, machine, machines, cluster, &credentials, &client).await?;
-    Ok(())
+    let prepared =
+        prepare::configuration(ctx, machine, machines, cluster, &credentials, &client).await?;
+    let minor = |m: &TalosMachine| running::talos(m).ok().map(|version| version.minor());
+    let peers = machines.iter().filter(|m| {
+        m.is(READY)
+            && m.spec.role == machine.spec.role
+            && minor(m) == minor(machine)
+            && m.metadata.uid != machine.metadata.uid
+    });
+    let members = (!waits)
+        .then_some(machine)
+        .into_iter()
+        .chain(peers.take(PEER_ATTEMPTS));
+    for member in members.filter(|_| !cluster.is_observed()) {
+        match Box::pin(dry_run::ask(ctx, &credentials, member, &prepared.text)).await {
+            Verdict::Accepted => return Ok(None),
+            Verdict::Rejected(error) => {
+                let cause = redact_all(error, prepared.entries).to_string();
+                return Err(Error::Rejected(member.name_any(), cause));
+            }
+            Verdict::NotChecked => {}
+        }
+    }
+    Ok(Some(
+        "whether Talos accepts the join configuration, because no member with this role and Talos version could be asked",
+    ))
 }
 
 fn refusal(machine: &TalosMachine, cause: impl std::fmt::Display) -> String {

@@ -2,8 +2,9 @@
 
 use ichor_api::MachineRole;
 use ichor_machine_config::patch_text::documents;
-use ichor_upgrade::kubernetes::Component;
-use ichor_upgrade::{Installer, Version};
+use ichor_machine_config::validate;
+use ichor_upgrade::kubernetes::{Component, image_version, retag};
+use ichor_upgrade::{Installer, Version, compatibility};
 use ichor_yaml_edit::File;
 use serde_json::Value;
 
@@ -30,6 +31,32 @@ pub(super) fn with_images(text: &str, peer: &str, role: MachineRole) -> Result<S
         }
     }
     Ok(text)
+}
+
+/// `text` for a worker that is pinned to Talos `pin`. If that Talos is too old for the cluster's kubelet,
+/// the worker gets the newest of the `known` versions that fits.
+pub(super) fn for_pin(
+    text: &str,
+    pin: &Version,
+    known: impl Iterator<Item = Version>,
+) -> Result<String, Misfit> {
+    validate(text, &pin.to_string())
+        .map_err(|error| Misfit::Pin(pin.clone(), error.to_string()))?;
+    let documents = File::read(text).ok_or(Misfit::Unreadable)?.values();
+    let (kubelet, limit) = (Component::Kubelet, compatibility::kubernetes(pin.minor()).1);
+    let is_too_new = |image: &&str| image_version(image).is_some_and(|v| v.minor() > limit);
+    let image = kubelet.image(&documents).filter(is_too_new);
+    let fitting = known.filter(|version| version.minor() == limit).max();
+    let fitting = fitting.or(format!("{limit}.0").parse().ok());
+    match (image, fitting, kubelet.locate(&documents)) {
+        (Some(image), Some(version), Some((document, path))) => set(
+            text,
+            document,
+            &[path, &["image"]].concat(),
+            &retag(image, &version),
+        ),
+        _ => Ok(text.to_owned()),
+    }
 }
 
 /// The document and path at which a configuration names its installer.

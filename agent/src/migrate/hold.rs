@@ -120,7 +120,9 @@ fn waiting(
     let is_canceled = cluster
         .upgrade_hold()
         .is_some_and(|h| h.machines.is_empty());
-    if !plan.is_up_to_date() && !is_canceled && (has_old_automation || is_unblocked(cluster, &plan))
+    if !plan.is_up_to_date()
+        && !is_canceled
+        && (has_old_automation || is_unblocked(cluster, machines, &plan))
     {
         hold(HeldWorkKind::Upgrade, cluster.name_any());
     }
@@ -160,12 +162,23 @@ fn awaits_configuration(cluster: &TalosCluster, machine: &TalosMachine) -> bool 
     ) || (machine.waits_for_boot() && reboots == Some(Reboots::Automatic) && !is_canceled)
 }
 
-/// Whether the earlier release refused a version that this release accepts.
-fn is_unblocked(cluster: &TalosCluster, plan: &ichor_upgrade::Plan) -> bool {
-    use UpgradeReason::{IchorUpgraded, UnknownVersion};
+/// Whether the earlier release stopped an upgrade for a cause that this release accepts.
+fn is_unblocked(
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+    plan: &ichor_upgrade::Plan,
+) -> bool {
+    use UpgradeReason::{
+        BackupRequired, Downgrade, IchorUpgraded, MachineSkipped, MinorSkipped, UnknownVersion,
+    };
     let reported = cluster.condition(UP_TO_DATE);
     match reported.and_then(|c| UpgradeReason::parse(&c.reason)) {
-        Some(UnknownVersion) => plan.blockers.iter().all(|b| b.reason != UnknownVersion),
+        Some(MinorSkipped) if plan.talos_is_independent => true,
+        Some(reason @ (UnknownVersion | BackupRequired | Downgrade | MinorSkipped)) => {
+            plan.blockers.iter().all(|b| b.reason != reason)
+        }
+        Some(MachineSkipped) => (cluster.upgrade_hold())
+            .is_some_and(|hold| ichor_upgrade::without_skipped(cluster, machines, hold).is_some()),
         reason => reason == Some(IchorUpgraded),
     }
 }

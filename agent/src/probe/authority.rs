@@ -4,6 +4,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
+/// The kind of the document that holds etcd's CA since Talos 1.15.
+pub const ETCD_CA: &str = "EtcdCAConfig";
+
 /// The certificates, as PEM.
 #[derive(Debug, Default)]
 pub struct Authority {
@@ -14,14 +17,20 @@ pub struct Authority {
 
 impl Authority {
     pub fn of(documents: &[Value]) -> Self {
-        let document = documents
-            .iter()
-            .find(|d| d["kind"] == "KubeAPIServerCAConfig");
+        Self::find(documents, "KubeAPIServerCAConfig", "/cluster/ca/crt")
+    }
+
+    /// The CA of etcd instead.
+    pub fn of_etcd(documents: &[Value]) -> Self {
+        Self::find(documents, ETCD_CA, "/cluster/etcd/ca/crt")
+    }
+
+    /// The CA in the document of `kind`, or else in the v1alpha1 `field`.
+    fn find(documents: &[Value], kind: &str, field: &str) -> Self {
+        let document = documents.iter().find(|d| d["kind"] == kind);
         let Some(document) = document else {
             return Self {
-                issuing: documents
-                    .iter()
-                    .find_map(|d| pem(&d["cluster"]["ca"]["crt"])),
+                issuing: documents.iter().find_map(|d| pem(d.pointer(field)?)),
                 accepted: Vec::new(),
             };
         };

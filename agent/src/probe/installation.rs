@@ -6,6 +6,7 @@ use ichor_api::installation::InstallationState::{Booted, Failed, FellBack};
 use ichor_api::upgrade::InstallerFacts;
 use ichor_api::volume::WipedVolume;
 use ichor_api::{TalosCluster, TalosMachine, TalosMachineStatus};
+use ichor_rules::etcd::database::MEMBER_KIND;
 use ichor_talos::{CallError, TalosClient};
 use ichor_upgrade::compatibility::UKI_COMMAND_LINE;
 use ichor_upgrade::{Installer, Version, etcd, extensions};
@@ -111,6 +112,7 @@ impl System {
             outdated_etcd_args: bounded(
                 etcd_arguments.filter(|name| etcd::is_outdated_argument(name)),
             ),
+            has_etcd_document: documents.iter().any(|d| d["kind"] == MEMBER_KIND),
             staged_configuration: persistent.is_some_and(|persistent| persistent != active),
             ..InstallerFacts::default()
         };

@@ -26,7 +26,7 @@ pub async fn find(
     let remains = match refusal.map(|refusal| refusal.reason) {
         // The gate lets each retry of the backup through.
         _ if stored.reason == Reason::BackupUnavailable.as_str() => {
-            ichor_upgrade::requires_backup(cluster)
+            cluster.requires_upgrade_backup()
                 && cluster
                     .last_backup()
                     .is_none_or(|last| last.taken_at < stored.since)

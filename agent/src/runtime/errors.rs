@@ -13,7 +13,7 @@ pub fn is_not_found(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.is_not_found())
 }
 
-/// Removes quoted machine configuration, which may contain keys, from a Talos error.
+/// Removes quoted machine configuration, which may contain keys, from a Talos error, and joins its lines.
 pub(crate) fn without_configuration(error: CallError) -> CallError {
     let cut = |why: String| {
         let quoted = [
@@ -25,7 +25,8 @@ pub(crate) fn without_configuration(error: CallError) -> CallError {
             "diff:",
         ];
         let at = quoted.iter().filter_map(|before| why.find(before)).min();
-        why[..at.unwrap_or(why.len())].to_owned()
+        let words: Vec<_> = why[..at.unwrap_or(why.len())].split_whitespace().collect();
+        words.join(" ")
     };
     match error {
         CallError::Refused { code, message } => CallError::Refused {

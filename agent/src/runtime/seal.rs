@@ -3,7 +3,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use ichor_api::machine::ConfigurationEntry;
+use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_k8s::reader::api_cause;
 use ichor_machine_config::{Seal, is_sealed, is_secret, title};
 use ichor_talos::CallError;
@@ -122,6 +122,14 @@ pub fn redact(error: CallError, entries: &[ConfigurationEntry]) -> CallError {
         },
         (error, _) => without_configuration(error),
     }
+}
+
+/// Like [`redact`], for a first configuration. Every value is new to the machine, so Talos may also quote one that is recorded as applied.
+pub fn redact_all(error: CallError, mut entries: Vec<ConfigurationEntry>) -> CallError {
+    for entry in &mut entries {
+        entry.state = EntryState::Sending;
+    }
+    redact(error, &entries)
 }
 
 #[cfg(test)]

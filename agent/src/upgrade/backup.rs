@@ -37,7 +37,7 @@ pub async fn backup_gate(
     machine: &str,
     is_ready: bool,
 ) -> Result<(), Blocked> {
-    if operation.spec.upgrade.is_none() || !ichor_upgrade::requires_backup(cluster) {
+    if operation.spec.upgrade.is_none() || !cluster.requires_upgrade_backup() {
         return Ok(());
     }
     let machines = ctx.watched_in(cluster);

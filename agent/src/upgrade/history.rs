@@ -54,9 +54,7 @@ pub fn hold(
     reason: Reason,
     message: String,
 ) {
-    let is_managed = cluster.target_version(component).is_some()
-        || (component == Component::Talos && !cluster.installers().is_empty());
-    if !is_managed {
+    if !cluster.manages(component) {
         return;
     }
     let earlier = status.hold.take().map(|hold| (hold.targets, hold.planned));

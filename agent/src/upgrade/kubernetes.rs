@@ -17,7 +17,7 @@ use ichor_fleet::requests;
 use ichor_k8s::reader::ReadError;
 use ichor_rules::availability::is_off;
 use ichor_rules::membership::{Membership, may_be_member, membership};
-use ichor_upgrade::Version;
+use ichor_upgrade::{Version, keeps_kubelet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use tokio::sync::Mutex;
@@ -234,6 +234,7 @@ impl Upgrade<'_> {
         self.machines = all
             .iter()
             .filter(|m| may_be_member(m) && !is_off(m))
+            .filter(|m| !keeps_kubelet(self.cluster, m, &self.version))
             .cloned()
             .collect();
         requests::change(&self.operation, None, time::now()).sort(&mut self.machines, None, &[]);

@@ -4,7 +4,6 @@
 use std::fmt::Display;
 
 use ichor_api::TalosCluster;
-use ichor_api::names::ALLOW_UNTESTED;
 use ichor_api::rollout::HealthCheck;
 use ichor_api::storage::DriverMode;
 use ichor_backup_settings::bucket::Config;
@@ -13,7 +12,6 @@ use ichor_gates::health;
 use ichor_rules::drivers::{EXAMPLES, stores_on_nodes};
 use ichor_schedule::window::{closed_until, next_time};
 use ichor_text::printable;
-use ichor_upgrade::untested;
 use jiff::Timestamp;
 
 use crate::Violation;
@@ -110,14 +108,4 @@ pub fn new_health_checks<'c>(
 fn added<'a, T: PartialEq>(before: &[T], after: &'a [T]) -> Vec<(usize, &'a T)> {
     let all = after.iter().enumerate();
     all.filter(|(_, entry)| !before.contains(entry)).collect()
-}
-
-/// A warning if the cluster consents to a version that this release does not accept.
-pub fn unused_consent(cluster: &TalosCluster) -> Option<String> {
-    cluster.annotation(ALLOW_UNTESTED)?;
-    let next = untested::next().filter(|_| untested::permitted(cluster).is_none())?;
-    Some(format!(
-        "{ALLOW_UNTESTED} permits nothing now, because this release of Ichor accepts only v{}. A later version takes effect when you upgrade Ichor",
-        next.talos
-    ))
 }

@@ -131,6 +131,10 @@ pub struct TalosSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(max = 64), regex(pattern = crate::upgrade::VERSION_PATTERN))]
     pub version: Option<String>,
+    /// Talos versions that selected workers run instead of `version`, whether older or newer. The first matching entry applies. A pin never downgrades a machine.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub pins: Vec<crate::pin::Pin>,
     /// A Secret with a talosconfig, in the key `talosconfig` or `config`. It needs the role `os:admin`, or `os:reader` and `os:etcd:backup` in `Observe` mode. Requires the label `ichor.maesh.dev/credentials: talos`, unless a Talos ServiceAccount owns the Secret.
     pub credentials_secret_ref: SecretReference,
     /// A Secret with the Talos configurations for new machines. The agent uses the first key that exists: `MACHINE.yaml`, `CLUSTER-MACHINE.yaml`, then `controlplane.yaml` or `worker.yaml`. Requires the label `ichor.maesh.dev/credentials: configuration`.

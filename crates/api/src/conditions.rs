@@ -181,8 +181,7 @@ reasons! {
         Restored,
         /// A machine has not reported what it runs. The status is `Unknown`. Fix or remove the machine.
         MachineUnknown,
-        /// Ichor has no compatibility data for the version. Upgrade Ichor, or [permit the
-        /// version](upgrades.md#untested-versions).
+        /// The version is incomplete, or has another major number than 1. Correct the version.
         UnknownVersion,
         /// Talos, or the kubelet of a [Node that is left out](rollouts.md#nodes-that-a-rollout-leaves-out), would
         /// not support the Kubernetes version. Raise the other version too.

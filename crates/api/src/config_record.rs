@@ -19,7 +19,7 @@ pub struct HeldChange {
     /// The TalosConfigPatch that requests the change.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub patch: String,
-    /// Why the change is held: `Guarded`, `NeedsUpgrade`, `NeedsFile`, `InUse`, `NeedsReinstall`, `NeedsWipe`, `KeyUnavailable` or `Unsupported`.
+    /// Why the change is held: `Guarded`, `NeedsUpgrade`, `NeedsFile`, `AwaitsCanary`, `InUse`, `NeedsReinstall`, `NeedsWipe`, `KeyUnavailable` or `Unsupported`.
     pub reason: HeldReason,
     /// A human-readable explanation, with the fix.
     pub message: String,
@@ -37,6 +37,8 @@ pub enum HeldReason {
     NeedsUpgrade,
     /// The change depends on a file that `machine.files` writes at the next boot.
     NeedsFile,
+    /// Ichor does not know the setting, and another machine of the role has yet to boot with such a setting.
+    AwaitsCanary,
     /// The change unmounts a directory that a claim, a pod or a storage system uses.
     InUse,
     /// The change encrypts or decrypts a system volume, which only an installation can do.
@@ -53,7 +55,7 @@ pub enum HeldReason {
     Unknown,
 }
 
-/// Changes that Talos has applied, and that containerd reads only when it starts.
+/// Changes that Talos has applied, and that may take full effect only at a boot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AwaitingBoot {
     /// The boot in which the changes were applied.

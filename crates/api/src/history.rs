@@ -47,7 +47,7 @@ pub struct TalosHistoryStatus {
     pub image_changes: Vec<ChangeRecord>,
 }
 
-/// The Talos version and the installers that the spec of a TalosCluster requested.
+/// The Talos versions and the installers that the spec of a TalosCluster requested.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TalosTarget {
     /// The value of `spec.talos.version`.
@@ -57,6 +57,10 @@ pub struct TalosTarget {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "unvalidated_list")]
     pub installers: Vec<InstallerChoice>,
+    /// The value of `spec.talos.pins`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "unvalidated_list")]
+    pub pins: Vec<crate::pin::Pin>,
 }
 
 /// The TalosCluster has validated each entry. In every record, its rules would exceed the API server's cost limit.

@@ -21,6 +21,7 @@ pub mod names;
 pub mod obstacle;
 pub mod operation;
 pub mod overrides;
+pub mod pin;
 pub mod reason;
 pub mod recovery;
 pub mod restore;

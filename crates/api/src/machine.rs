@@ -622,7 +622,7 @@ pub struct RejoinCheck {
     pub token: String,
     /// Whether a join configuration exists and fits the machine.
     pub passed: bool,
-    /// Why the check failed, and how to fix the cause.
+    /// Why the check failed, and how to fix the cause. After a pass, what was not checked.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
@@ -698,6 +698,12 @@ pub struct ConfigurationEntry {
     /// Whether the machine already had the value. Such a value does not prove that a machine can boot with it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub preexisting: bool,
+    /// The kinds and fields in the value that Ichor did not know. If a later release knows them, the machine keeps its value until the patch changes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unknown: Vec<String>,
+    /// Whether the machine is the first of its role with these unknown settings, and has yet to boot healthy with them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub canary: bool,
 }
 
 /// The value to which a boot-time change is reverted.

@@ -47,9 +47,6 @@ pub const RESUME_ROLLOUT: &str = "ichor.maesh.dev/resume-rollout";
 ///
 /// The value is a [`crate::start::Start`].
 pub const START: &str = "ichor.maesh.dev/start";
-/// Annotation on a TalosCluster: permits an [untested version](upgrades.md#untested-versions). The value is
-/// `v1.15`.
-pub const ALLOW_UNTESTED: &str = "ichor.maesh.dev/allow-untested";
 /// Annotation on a TalosCluster: releases held automatic upgrades. `resume` sets it to `status.upgrade.hold.token`.
 pub const RESUME_UPGRADE: &str = "ichor.maesh.dev/resume-upgrade";
 /// Annotation on a TalosCluster: releases the work that is held after an [upgrade of Ichor](../upgrade-ichor.md).

@@ -122,6 +122,9 @@ pub struct InstallerFacts {
     /// The names of the entries of `cluster.etcd.extraArgs` with which etcd 3.7 does not start on Talos.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outdated_etcd_args: Vec<String>,
+    /// Whether the machine configures etcd with an `EtcdMemberConfig`, beside which Talos rejects `cluster.etcd`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_etcd_document: bool,
     /// Whether the configuration for the next boot differs from the running one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub staged_configuration: bool,
@@ -175,10 +178,10 @@ impl std::fmt::Display for Component {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeStatus {
-    /// The lowest Talos version that a machine runs.
+    /// The lowest Talos version that a machine without a pin runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub talos_version: Option<String>,
-    /// The lowest Kubernetes version that a machine runs.
+    /// The lowest Kubernetes version that a machine without a pin runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes_version: Option<String>,
     /// Whether an upgrade is running or waits only for its turn. Meanwhile, no new configuration is staged.
@@ -218,7 +221,7 @@ pub struct UpgradeHold {
     /// For each held component, a digest of the planned images. An edit of the target counts as a change only if it changes them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub planned: Vec<String>,
-    /// Whether Kubernetes upgrades continue without the skipped workers.
+    /// Whether the other machines are upgraded without the skipped workers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continues: bool,
 }
@@ -390,10 +393,13 @@ impl TalosCluster {
 
     /// Whether the spec requests any version or installer. No default makes this true.
     pub fn manages_versions(&self) -> bool {
-        !self.installers().is_empty()
-            || Component::ALL
-                .iter()
-                .any(|c| self.target_version(*c).is_some())
+        Component::ALL.into_iter().any(|c| self.manages(c))
+    }
+
+    /// Whether the spec requests a version of `component`, or an installer for Talos.
+    pub fn manages(&self, component: Component) -> bool {
+        let has_entries = !self.installers().is_empty() || !self.spec.talos.pins.is_empty();
+        self.target_version(component).is_some() || (component == Component::Talos && has_entries)
     }
 
     /// Identifies everything that the spec requests for `component`. Holds store this value, so it
@@ -409,15 +415,22 @@ impl TalosCluster {
             .iter()
             .map(|c| serde_json::json!({"target": c.target, "repository": c.repository}))
             .collect();
-        let mut target = serde_json::json!([
+        let target = serde_json::json!([
             self.target_version(component),
             self.via(component),
             installers
         ]);
-        target.sort_all_objects();
-        let digest = Sha256::digest(target.to_string());
-        let number = u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]]);
-        format!("{}-{number:08x}", component.key())
+        let digest = |mut value: serde_json::Value| {
+            value.sort_all_objects();
+            format!("{:.8x}", Sha256::digest(value.to_string()))
+        };
+        let id = format!("{}-{}", component.key(), digest(target));
+        match &self.spec.talos.pins[..] {
+            pins @ [_, ..] if component == Component::Talos => {
+                format!("{id}+{}", digest(serde_json::json!(pins)))
+            }
+            _ => id,
+        }
     }
 
     /// The value of `status.upgrade`.

@@ -38,6 +38,7 @@ pub use self::eviction::{Hold, drain};
 pub use self::membership::pending;
 pub use self::patch::{for_patch, is_unedited, revert_patch};
 pub use self::recovery::next_at_risk;
+pub use self::upgrade::pin;
 use crate::objects::name_of;
 use crate::{Finding, Group, Reader, Subject, findings, reachability};
 

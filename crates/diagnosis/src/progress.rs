@@ -10,7 +10,7 @@ use ichor_api::{TalosMachine, TalosOperation};
 use ichor_rules::availability::is_off;
 use ichor_rules::membership::may_be_member;
 use ichor_upgrade::Version;
-use ichor_upgrade::compatibility::release;
+use ichor_upgrade::compatibility;
 
 use crate::age::seconds_between;
 use crate::objects::name_of;
@@ -357,10 +357,17 @@ pub fn versions(operation: &TalosOperation, group: &Group<'_>) -> (Option<String
         .unzip();
     let lowest = |all: Vec<Option<&str>>| all.into_iter().flatten().filter_map(version_of).min();
     let running = || {
-        running_versions(group, request.component())
-            .into_keys()
-            .next()
-            .filter(|_| is_open)
+        let target = operation
+            .spec
+            .upgrade
+            .as_ref()
+            .and_then(|u| u.target.as_ref());
+        let included = members(group).filter(|m| match target {
+            Some(target) => target.includes(m),
+            None => group.cluster.is_none_or(|c| c.pinned_version(m).is_none()),
+        });
+        let versions = included.map(|m| running_version(m, request.component()));
+        lowest(versions.collect()).filter(|_| is_open)
     };
     let from = match request.component() {
         Component::Talos if operation.entries().is_empty() && operation.is_automatic() => running(),
@@ -392,8 +399,6 @@ fn leads_to(earlier: &TalosOperation, next: &TalosOperation) -> bool {
     else {
         return true;
     };
-    let oldest = version_of(talos)
-        .and_then(|talos| release(talos.minor()))
-        .map(|talos| talos.kubernetes.0);
+    let oldest = version_of(talos).map(|talos| compatibility::kubernetes(talos.minor()).0);
     version_of(kubernetes).map(|version| version.minor()) == oldest
 }

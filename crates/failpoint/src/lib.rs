@@ -1,4 +1,6 @@
-//! Named points at which tests can kill the agent.
+//! Named points at which tests can kill the agent, and switches that only tests can set.
+
+use std::sync::LazyLock;
 
 /// The procedure that passes a fail point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,10 +134,23 @@ pub const LIE_ABOUT_ETCD: &str = "ICHOR_LIE_ABOUT_ETCD";
 /// Whether [`LIE_ABOUT_ETCD`] is in effect, which it never is in a release.
 #[inline]
 pub fn lies_about_etcd() -> bool {
+    is_set(LIE_ABOUT_ETCD)
+}
+
+/// The environment variable that hides the newest tested Talos version from Ichor. That version then
+/// stands in for a future release.
+pub const HIDE_NEWEST_TALOS: &str = "ICHOR_HIDE_NEWEST_TALOS";
+
+/// Whether [`HIDE_NEWEST_TALOS`] is in effect, which it never is in a release.
+#[inline]
+pub fn hides_newest_talos() -> bool {
+    static HIDES: LazyLock<bool> = LazyLock::new(|| is_set(HIDE_NEWEST_TALOS));
+    *HIDES
+}
+
+fn is_set(variable: &str) -> bool {
     // A release build of the whole workspace has the feature, because the tests enable it.
-    cfg!(feature = "enabled")
-        && env!("PROFILE") == "debug"
-        && std::env::var_os(LIE_ABOUT_ETCD).is_some()
+    cfg!(feature = "enabled") && env!("PROFILE") == "debug" && std::env::var_os(variable).is_some()
 }
 
 #[cfg(feature = "enabled")]

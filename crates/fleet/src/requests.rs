@@ -25,12 +25,12 @@ pub fn change(
     cluster: Option<&TalosCluster>,
     now: Timestamp,
 ) -> Change {
-    let talos = || cluster.map(|c| c.target_id(Component::Talos));
+    let talos = |to| cluster.map(|c| c.release_id(&c.target_id(Component::Talos), to));
     Change {
         kind: match operation.upgrade_request() {
             Some(UpgradeRequest::Rollback) => Kind::Rollback,
             Some(UpgradeRequest::Kubernetes(version)) => Kind::Kubernetes(version.to_owned()),
-            Some(_) => Kind::Talos(talos().unwrap_or_default()),
+            Some(request) => Kind::Talos(talos(request.to()).unwrap_or_default()),
             None if applies_configuration(operation) => Kind::PendingReboot,
             None => Kind::Reboot,
         },

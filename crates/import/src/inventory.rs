@@ -96,8 +96,10 @@ impl Image {
 /// The facts for the TalosCluster and the TalosMachines.
 #[derive(Default)]
 pub struct Inventory {
-    /// The Talos version, if all machines have the same one.
+    /// The Talos version, if all machines have the same one or a pin.
     pub talos: Option<Version>,
+    /// The entries of `spec.talos.pins`.
+    pub pins: Vec<Value>,
     /// The Kubernetes version, if all machines have the same one.
     pub kubernetes: Option<Version>,
     /// The number of control planes in the input.
@@ -257,11 +259,10 @@ pub fn collect(
     let is_public = |text: &str| !project.variables.is_secret(text);
     let images: Vec<_> = members.iter().map(Member::image).collect();
     let (listed, mut gaps) = (&project.listed, Vec::new());
-    let talos = images.iter().map(|image| image.version.clone());
     let kubelets = members
         .iter()
         .map(|member| image_version(member.last(KUBELETS)?));
-    let talos = agreed(talos, listed.talos.as_ref());
+    let (talos, pins) = talos_versions(&members, &images, listed.talos.as_ref());
     let kubernetes = agreed(kubelets, listed.kubernetes.as_ref());
     gaps.extend(
         talos
@@ -331,6 +332,7 @@ pub fn collect(
     gaps.extend((!unknown.is_empty()).then_some(Gap::Installers(unknown)));
     Inventory {
         talos,
+        pins,
         kubernetes,
         control_planes,
         installers,
@@ -365,6 +367,36 @@ fn agreed(
         .filter_map(|version| version.or(default.cloned()))
         .collect();
     all.pop_first().filter(|_| all.is_empty())
+}
+
+/// The cluster's Talos version, and a pin for each other version that named workers have.
+fn talos_versions(
+    members: &[Member<'_>],
+    images: &[Image],
+    default: Option<&Version>,
+) -> (Option<Version>, Vec<Value>) {
+    let all = members.iter().zip(images);
+    let may_differ =
+        |member: &Member<'_>| member.role == MachineRole::Worker && member.name.is_some();
+    let (workers, others): (Vec<_>, Vec<_>) =
+        all.clone().partition(|(member, _)| may_differ(member));
+    let versions = |some: &[(&Member<'_>, &Image)]| {
+        agreed(some.iter().map(|(_, image)| image.version.clone()), default)
+    };
+    let Some(shared) = versions(&all.collect::<Vec<_>>()).or(versions(&others)) else {
+        return (None, Vec::new());
+    };
+    let mut pinned = BTreeMap::<_, Vec<_>>::new();
+    for (member, image) in workers {
+        if let Some(version) = image.version.as_ref().or(default).filter(|v| **v != shared) {
+            pinned.entry(version).or_default().extend(member.name);
+        }
+    }
+    let pins = pinned.into_iter();
+    let pins =
+        pins.map(|(version, names)| json!({"target": {"machines": names}, "version": version}));
+    let pins = pins.collect();
+    (Some(shared), pins)
 }
 
 /// One entry for each image, with the widest target that is exact. Also returns who has no entry.

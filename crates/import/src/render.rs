@@ -10,8 +10,8 @@ use base64::engine::general_purpose::STANDARD;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names::GROUP};
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::{
-    Context, ParsedPatch, PlanError, guarded_paths, is_of, merge_all, secrets, title, validate,
-    wanted, yaml,
+    Consent, Context, ParsedPatch, PlanError, guarded_paths, is_of, merge_all, secrets, title,
+    validate, wanted, yaml,
 };
 use ichor_upgrade::Version;
 use serde_json::Value;
@@ -163,6 +163,15 @@ pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<Rendered> {
             continue;
         }
         let name = machine.metadata.name.clone().unwrap_or_default();
+        let pin = cluster
+            .pinned_version(&machine)
+            .and_then(|pin| pin.parse().ok());
+        let talos: Version = pin.unwrap_or_else(|| talos.clone());
+        // The files do not say which patch release a pinned worker's kubelet has kept.
+        let limit = ichor_upgrade::compatibility::kubernetes(talos.minor()).1;
+        let kept = format!("{limit}.0").parse().ok();
+        let is_behind = cluster.pinned_version(&machine).is_some() && kubernetes.minor() > limit;
+        let kubernetes = kept.filter(|_| is_behind).unwrap_or(kubernetes.clone());
         let installer = ichor_upgrade::installer(cluster, &machine, &talos)
             .map_err(|_| RenderError::Installer(name.clone()))?;
         // The record in an exported status describes another configuration than the base.
@@ -288,14 +297,14 @@ fn of_kind<T>(
 pub(crate) fn read_patch(mut patch: TalosConfigPatch, objects: &[Value]) -> Result<ParsedPatch> {
     let name = patch.metadata.name.clone().unwrap_or_default();
     // Guards protect running machines, and a base is not one.
-    patch.spec.allow = guarded_paths().map(str::to_owned).collect();
+    patch.spec.allow.extend(guarded_paths().map(str::to_owned));
     let said = match &patch.spec.patch_from {
         Some(source) => {
             let reference = &source.secret_key_ref;
             let text = secret(objects, &reference.name, &reference.key)
                 .ok_or_else(|| RenderError::Secret(name.clone()))?;
             ParsedPatch {
-                entries: secrets(&text, &InMemory),
+                entries: secrets(&text, &Consent::of(&patch.spec), &InMemory),
                 patch,
             }
         }

@@ -6,7 +6,9 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ichor_api::{MachineRole, TalosMachine};
-use ichor_machine_config::{Context, ParsedPatch, Seal, merge_all, secrets, title, wanted, yaml};
+use ichor_machine_config::{
+    Consent, Context, ParsedPatch, Seal, merge_all, secrets, title, wanted, yaml,
+};
 use serde_json::json;
 
 use crate::Env;
@@ -144,7 +146,7 @@ fn changed_paths<'a>(
         parsed.push(if imported.is_secret {
             ParsedPatch {
                 patch,
-                entries: secrets(&imported.text, &InMemory),
+                entries: secrets(&imported.text, &Consent::default(), &InMemory),
             }
         } else {
             ParsedPatch::new(patch)

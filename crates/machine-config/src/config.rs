@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use crate::compare::{is_zero, same};
 use crate::decode::{Decoder, Document, Mode};
-use crate::entry::{Entry, MOVED, is_within, moved_into};
+use crate::entry::{Entry, moved, moved_into};
 use crate::forms::{Component, Form};
 use crate::schema::{self, LEGACY};
 use crate::{unknown, yaml};
@@ -108,8 +108,7 @@ impl Config {
         entry: &'e Entry,
     ) -> impl DoubleEndedIterator<Item = (usize, Vec<&'e str>)> + use<'e> {
         let steps = entry.steps();
-        let moved = MOVED.iter().find(|(path, ..)| is_within(&entry.map, path));
-        let moved = moved.and_then(|(path, kind, field)| {
+        let moved = moved(&entry.map).and_then(|(path, kind, field)| {
             Some((
                 self.find(kind, "")?,
                 [&[*field], &steps[path.split('.').count()..]].concat(),
@@ -235,7 +234,7 @@ impl Config {
     }
 
     /// Edits `text`, from which `old` was parsed, so that it holds this configuration. Returns `None`
-    /// if that would change anything else, such as an alias of an edited value, or an unknown field.
+    /// if that would change anything else, such as an alias of an edited value, or the spelling of an unknown value.
     pub fn write(&self, old: &Self, original: &str) -> Option<String> {
         [yaml::render_value, yaml::render_quoted]
             .into_iter()
@@ -270,7 +269,7 @@ impl Config {
                 }
                 let written = Self::parse(&text)?;
                 let is_right = written == *self || written.is_equivalent(self);
-                (is_right && unknown::are_kept(original, &text)).then_some(text)
+                (is_right && unknown::keeps_spelling(original, &text)).then_some(text)
             })
     }
 }

@@ -44,6 +44,8 @@ pub(crate) enum Mode {
 pub(crate) struct Decoder<'n> {
     mode: Mode,
     path: Vec<Step<'n>>,
+    /// The unknown kinds and fields that a patch may have.
+    pub allowed: &'n [String],
     pub errors: Vec<PatchError>,
 }
 
@@ -54,10 +56,10 @@ enum Step<'n> {
 }
 
 /// Checks a whole machine configuration against the types of a Talos version, and for forms that
-/// Talos rejects together. A version that is newer than all supported ones may have further fields.
+/// Talos rejects together. A version that is newer than all tested ones may have further fields.
 pub fn validate(text: &str, talos_version: &str) -> Result<(), PatchError> {
     let mut nodes = yaml::parse(text)?;
-    if schema::versions().all(|(known, _)| schema::minor(Some(talos_version)) > Some(known)) {
+    if schema::minor(Some(talos_version)) >= Some(schema::first_untested()) {
         crate::unknown::Unknown::take(&mut nodes);
     }
     let mut decoder = Decoder::new(Mode::Strict);
@@ -75,6 +77,7 @@ impl<'n> Decoder<'n> {
         Self {
             mode,
             path: Vec::new(),
+            allowed: &[],
             errors: Vec::new(),
         }
     }
@@ -91,13 +94,13 @@ impl<'n> Decoder<'n> {
         };
         let ty = kinds.child(kind);
         if self.mode != Mode::Machine && kind != LEGACY {
-            if kinds.field(kind).is_none() {
-                return self.refuse(&format!("unknown kind{}", kinds.suggest(kind)));
+            if ty.is_unknown() && !self.allows(kind, char::is_ascii_uppercase) {
+                return self.refuse_unknown("kind", &kinds.suggest(kind));
             } else if text("apiVersion") != Some("v1alpha1") {
                 return self.refuse("apiVersion must be v1alpha1");
             } else if ty.is("named") && name.is_empty() {
                 return self.refuse("the field name is required");
-            } else if !ty.is("named") && node.get("name").is_some() {
+            } else if !ty.is("named") && !ty.is_unknown() && node.get("name").is_some() {
                 return self.refuse("this kind of Talos document must not have a name");
             }
         }
@@ -116,6 +119,33 @@ impl<'n> Decoder<'n> {
 
     fn deletes(&self, node: &Node) -> bool {
         self.mode == Mode::Patch && node.get(DIRECTIVE).and_then(Node::text) == Some("delete")
+    }
+
+    /// The name of the current kind or field in `spec.allow`.
+    fn name(&self) -> String {
+        let fields = self.path.iter().filter_map(|step| match step {
+            Step::Field(name) => Some(*name),
+            Step::Key(_) | Step::Item(_) => None,
+        });
+        fields.collect::<Vec<_>>().join(".")
+    }
+
+    /// Whether `spec.allow` names the current kind or field. Entries tell the two apart by the initial of `key`.
+    fn allows(&self, key: &str, is_initial: fn(&char) -> bool) -> bool {
+        key.chars().next().as_ref().is_some_and(is_initial)
+            && key.bytes().all(|byte| byte.is_ascii_alphanumeric())
+            && self.allowed.contains(&self.name())
+    }
+
+    fn refuse_unknown<T>(&mut self, what: &str, suggestion: &str) -> Option<T> {
+        let (minor, name) = (schema::first_untested(), self.name());
+        let is_plain = name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'.');
+        if self.mode != Mode::Patch || !suggestion.is_empty() || !is_plain || name.len() > 253 {
+            return self.refuse(&format!("unknown {what}{suggestion}"));
+        }
+        self.refuse(&format!(
+            "unknown {what} (for Talos 1.{minor} or later, add {name} to spec.allow)"
+        ))
     }
 
     fn refuse<T>(&mut self, problem: &str) -> Option<T> {
@@ -152,8 +182,11 @@ impl<'n> Decoder<'n> {
             let is_checked = self.mode != Mode::Machine;
             let value = if is_checked && [DIRECTIVE, "$$patch"].contains(&key.as_str()) {
                 self.refuse("the only directive is $patch: delete")
-            } else if is_checked && ty.field(key).is_none() {
-                self.refuse(&format!("unknown field{}", ty.suggest(key)))
+            } else if is_checked
+                && ty.field(key).is_none()
+                && !self.allows(key, char::is_ascii_lowercase)
+            {
+                self.refuse_unknown("field", &ty.suggest(key))
             } else if ty.shape == Shape::Struct && *node == Node::Null {
                 None
             } else {
@@ -188,6 +221,11 @@ impl<'n> Decoder<'n> {
             (Shape::Argument, Node::List(items)) => items.iter().map(Node::text).collect(),
             (Shape::Any, Node::Null) => Some(Value::Null),
             (Shape::Text | Shape::Argument, Node::Null) => Some("".into()),
+            (_, Node::Scalar { text, plain: true })
+                if self.mode == Mode::Patch && ty.is_unknown() && is_ambiguous(text) =>
+            {
+                return self.refuse("the type of this value is unknown. Put a string in quotes, and write a number or a boolean in its shortest form");
+            }
             (_, Node::Scalar { text, plain }) => scalar(ty, text, *plain),
             _ => None,
         };
@@ -269,6 +307,13 @@ pub(crate) fn untyped(text: &str) -> Value {
         }
         _ => text.into(),
     }
+}
+
+/// Whether an unquoted scalar, such as `1.10`, could be a string that Ichor would write differently.
+fn is_ambiguous(text: &str) -> bool {
+    let value = untyped(text);
+    let written = value.to_string();
+    !value.is_string() && written != text && !text.starts_with("0o")
 }
 
 fn number(text: &str) -> Option<Value> {

@@ -17,6 +17,7 @@ use crate::patch_text::{self, PatchError};
 use crate::record::codec::{self, LongStrings, Seal};
 use crate::risk::{self, Effect, Risk, Sensitivity};
 use crate::schema::{self, LEGACY};
+use crate::unknown::guards::{self, Consent};
 use crate::{checks, config, yaml};
 
 /// What a patch sets.
@@ -233,10 +234,12 @@ impl Entries {
                 });
                 let guards = guards.map(str::to_owned).collect();
                 let paths: Vec<_> = named.into_iter().map(|(path, _)| path).collect();
+                let is_unknown = values.iter().any(|value| !entry.ty().knows(value));
+                let risk = risk::of_paths(&paths, talos_version);
                 Preview {
                     entry: entry.clone(),
                     edit: self.edit(entry, &values),
-                    risk: risk::of_paths(&paths, talos_version),
+                    risk: risk.with_unknown(is_unknown),
                     guards,
                     untested: values
                         .iter()
@@ -285,21 +288,21 @@ impl Entries {
 }
 
 /// Parses the patch in `spec.patch`. The error lists every refused path.
-pub fn entries(patch: &str) -> Result<Entries, PatchError> {
-    let (found, mut refused) = read(patch)?;
+pub fn entries(patch: &str, consent: &Consent) -> Result<Entries, PatchError> {
+    let (found, mut refused) = read_with(patch, consent)?;
     refused.extend(found.exposed_secrets());
     PatchError::all(refused).map(|()| found)
 }
 
 /// Parses a patch from a Secret without encrypting its values. The result must not be stored.
-pub fn preview_secret(patch: &str) -> Result<Entries, PatchError> {
-    let (found, refused) = read(patch)?;
+pub fn preview_secret(patch: &str, consent: &Consent) -> Result<Entries, PatchError> {
+    let (found, refused) = read_with(patch, consent)?;
     PatchError::all(refused).map(|()| found)
 }
 
 /// Parses a patch from a Secret, and encrypts its values.
-pub fn secrets(patch: &str, seal: &dyn Seal) -> Result<Entries, PatchError> {
-    let mut found = preview_secret(patch)?;
+pub fn secrets(patch: &str, consent: &Consent, seal: &dyn Seal) -> Result<Entries, PatchError> {
+    let mut found = preview_secret(patch, consent)?;
     for part in found
         .parts
         .iter_mut()
@@ -314,7 +317,7 @@ pub fn secrets(patch: &str, seal: &dyn Seal) -> Result<Entries, PatchError> {
 /// `spec.kubernetes.version`.
 pub fn admit(spec: &TalosConfigPatchSpec, manages_kubernetes: bool) -> Result<(), PatchError> {
     let (found, mut refused) = if spec.patch_from.is_none() {
-        read(&spec.patch)?
+        read_with(&spec.patch, &Consent::of(spec))?
     } else {
         Default::default()
     };
@@ -334,11 +337,13 @@ pub fn admit(spec: &TalosConfigPatchSpec, manages_kubernetes: bool) -> Result<()
         .iter()
         .filter(|name| !names().any(|known| known == *name))
     {
+        // A name that was unknown stays valid when a later release knows it.
+        let is_used = name.split('.').all(|key| spec.patch.contains(key));
         let mut hint = schema::suggest(name, names());
+        if is_kind_or_field(name) && (is_used || hint.is_empty()) {
+            continue;
+        }
         if hint.is_empty() {
-            if forms::is_setting(name) {
-                continue;
-            }
             hint = format!(", or one of {}", Check::ALL.map(Check::name).join(", "));
         }
         let problem = format!("not a guarded path{hint}");
@@ -347,8 +352,18 @@ pub fn admit(spec: &TalosConfigPatchSpec, manages_kubernetes: bool) -> Result<()
     PatchError::all(refused)
 }
 
+/// Whether `name` has the form of a kind or of a field's path. The text of a Secret is unknown at admission.
+fn is_kind_or_field(name: &str) -> bool {
+    let first = name.split('.').next().unwrap_or_default();
+    first.starts_with(char::is_uppercase) || schema::newest().child(LEGACY).field(first).is_some()
+}
+
 /// Parses a patch into the accepted entries and the refused paths. Secrets are accepted.
 pub fn read(patch: &str) -> Result<(Entries, Vec<PatchError>), PatchError> {
+    read_with(patch, &Consent::default())
+}
+
+fn read_with(patch: &str, consent: &Consent) -> Result<(Entries, Vec<PatchError>), PatchError> {
     if patch_text::check(patch)?.len() > ENTRIES {
         return Err(Limit::Entries.into());
     }
@@ -362,7 +377,9 @@ pub fn read(patch: &str) -> Result<(Entries, Vec<PatchError>), PatchError> {
         return Err(Limit::RenderedSize.into());
     }
     let mut decoder = Decoder::new(Mode::Patch);
+    decoder.allowed = &consent.allow;
     let mut reader = Reader {
+        consent,
         found: Entries::default(),
         refused: Vec::new(),
         origin: Origin::default(),
@@ -391,13 +408,14 @@ pub fn read(patch: &str) -> Result<(Entries, Vec<PatchError>), PatchError> {
     Ok((reader.found, reader.refused))
 }
 
-struct Reader {
+struct Reader<'c> {
+    consent: &'c Consent,
     found: Entries,
     refused: Vec<PatchError>,
     origin: Origin,
 }
 
-impl Reader {
+impl Reader<'_> {
     fn is_full(&self) -> bool {
         self.found.parts.len() > ENTRIES || self.refused.len() > ENTRIES
     }
@@ -483,6 +501,7 @@ impl Reader {
             .filter_map(|(path, deletes)| {
                 Some(PatchError::at(path, risk::refusal(path, *deletes)?))
             })
+            .chain(guards::refusals(&entry, &value, self.consent))
             .collect();
         if !refused.is_empty() {
             return self.refused.extend(refused);

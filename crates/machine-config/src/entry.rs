@@ -44,9 +44,9 @@ const MAPS: [&str; 17] = [
     "cluster.etcd.extraArgs",
 ];
 
-/// Settings that Talos 1.14 moved: the old path, the new kind and its field. A patch may use either
+/// Settings that Talos 1.14 and 1.15 moved: the old path, the new kind and its field. A patch may use either
 /// form, and the value is written where the machine keeps it.
-pub const MOVED: [(&str, &str, &str); 10] = [
+pub const MOVED: [(&str, &str, &str); 14] = [
     ("machine.sysctls", "SysctlConfig", "params"),
     ("machine.sysfs", "SysfsConfig", "params"),
     ("machine.nodeLabels", "KubeNodeConfig", "labels"),
@@ -73,7 +73,25 @@ pub const MOVED: [(&str, &str, &str); 10] = [
         "KubeSchedulerConfig",
         "extraArgs",
     ),
+    ("cluster.etcd.extraArgs", "EtcdMemberConfig", "extraArgs"),
+    ("cluster.etcd.image", "EtcdMemberConfig", "image"),
+    (
+        "cluster.etcd.advertisedSubnets",
+        "EtcdMemberConfig",
+        "advertisedSubnets",
+    ),
+    (
+        "cluster.etcd.listenSubnets",
+        "EtcdMemberConfig",
+        "listenSubnets",
+    ),
 ];
+
+/// The row of [`MOVED`] for the setting that is or holds the dotted `path`.
+pub(crate) fn moved(path: &str) -> Option<&'static (&'static str, &'static str, &'static str)> {
+    let mut rows = MOVED.iter();
+    rows.find(|(setting, kind, _)| is_within(path, setting) && !schema::is_hidden(kind))
+}
 
 /// The parts of `cluster` that workers use.
 pub(crate) const SHARED_WITH_WORKERS: [&str; 5] = [
@@ -158,7 +176,7 @@ impl Entry {
 
     /// Whether the entry is one of the [`MOVED`] settings, or lies below one.
     pub(crate) fn is_moved(&self) -> bool {
-        MOVED.iter().any(|(path, ..)| is_within(&self.map, path))
+        moved(&self.map).is_some()
     }
 
     /// Whether the entry is `part` of a [`Conflict`](crate::forms::Conflict), or lies above or below
@@ -231,7 +249,7 @@ impl Entry {
 pub(crate) fn moved_into(kind: &str) -> impl Iterator<Item = (&'static str, Entry)> {
     MOVED
         .iter()
-        .filter(move |moved| moved.1 == kind)
+        .filter(move |moved| moved.1 == kind && !schema::is_hidden(kind))
         .map(|(path, _, field)| (*field, Entry::new(*path, "")))
 }
 

@@ -12,14 +12,14 @@ use serde_json::{Value, json};
 
 pub use self::components::Component;
 pub(crate) use self::components::{Form, Placed, carry_images, order_deletions};
+pub(crate) use self::moves::loss;
 pub use self::moves::{Loss, predicted_loss};
-pub(crate) use self::moves::{is_setting, loss};
 use crate::compare::is_zero;
 use crate::config::{self, Config};
 use crate::entry::{Entry, is_within};
 use crate::merge::{self, Rules};
 use crate::record::codec::{self, ABSENT};
-use crate::schema::LEGACY;
+use crate::schema::{LEGACY, is_hidden};
 use crate::{Wanted, risk};
 
 /// The fields that let a control plane run workloads. A KubeNodeConfig does so by having no taint.
@@ -90,7 +90,7 @@ impl table::Rule {
             map: kind,
             key: name,
         } = self.document();
-        let mut documents = config.documents().into_iter();
+        let mut documents = config.documents().into_iter().filter(|_| !is_hidden(&kind));
         let document = documents.find(|d| d.map == kind && (name.is_empty() || d.key == name))?;
         let content = config.content(&document.map, &document.key)?;
         let is_set = |field| {

@@ -42,7 +42,7 @@ pub use self::entries::{
 pub use self::entry::{Entry, MOVED, title};
 pub use self::plan::{
     Context, NodeChanges, ORDERED_KINDS, Plan, PlanError, Taint, Trial, expected_hold,
-    is_in_between, merge_all, plan, without_staged,
+    is_in_between, is_unproven, merge_all, plan, without_staged,
 };
 pub use self::record::codec::{Seal, is_sealed, shown};
 pub use self::record::index::RecordIndex;
@@ -54,6 +54,7 @@ pub use self::record::{
 pub use self::risk::{
     Class, Effect, Risk, Sensitivity, guarded_paths, is_only_image, risk, risk_of_replacing,
 };
+pub use self::unknown::guards::Consent;
 pub use self::wanted::{
     Change, Difference, ParsedPatch, SharedWanted, Wanted, changes, differences, dormancy, due,
     governing, inherit, is_held, retries, wanted,

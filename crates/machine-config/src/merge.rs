@@ -2,7 +2,8 @@
 //!
 //! It differs from Talos in two ways, so that applying a patch twice changes nothing: an item that a
 //! list already has is not appended, and deleting something absent is no error. It also never resets
-//! a field that the patch does not name, as Talos does with the fields flagged `resets`.
+//! a field that the patch does not name, as Talos does with the fields flagged `resets`. An unknown
+//! list is replaced, because Ichor cannot tell what identifies its items.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -28,6 +29,8 @@ pub(crate) enum Rules {
     EqualSelectors,
     /// The rules of the first record format, in which zero values also replace others.
     Legacy,
+    /// The rules for a kind that a release did not know yet, in which a list replaces another.
+    Unknown,
 }
 
 /// Applies `patch` to `base`: first its deletions, then its values.
@@ -100,6 +103,7 @@ fn merge(ty: &Type, base: Value, patch: Value, rules: Rules) -> Value {
     match (base, patch) {
         (base @ Value::Object(_), Value::Object(patch)) if patch.is_empty() => base,
         (_, patch) if ty.is_atomic() => patch,
+        (_, list @ Value::Array(_)) if ty.is_unknown() || rules == Rules::Unknown => list,
         (Value::Object(mut map), Value::Object(patch)) => {
             for (key, patch) in patch {
                 let value = match map.remove(&key) {
@@ -114,7 +118,7 @@ fn merge(ty: &Type, base: Value, patch: Value, rules: Rules) -> Value {
             let present = identities(ty, &items);
             for item in patch {
                 let key = match rules {
-                    Rules::Talos => ty.key_of(&item),
+                    Rules::Talos | Rules::Unknown => ty.key_of(&item),
                     Rules::EqualSelectors | Rules::Legacy => ty.declared_key_of(&item),
                 };
                 match key.and_then(|key| position(key, &items, &item)) {

@@ -226,7 +226,8 @@ mod tests {
     use super::*;
 
     fn said(text: &str) -> String {
-        crate::entries(text).map_or_else(|error| error.to_string(), |_| "ok".to_owned())
+        crate::entries(text, &crate::Consent::default())
+            .map_or_else(|error| error.to_string(), |_| "ok".to_owned())
     }
 
     #[test]

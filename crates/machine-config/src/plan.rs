@@ -13,6 +13,7 @@ mod order;
 mod ownership;
 mod step;
 mod trial;
+mod unknown;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,6 +28,7 @@ pub use self::node::{NodeChanges, Taint, expected_hold};
 pub use self::order::ORDERED_KINDS;
 use self::step::{Planner, Step};
 pub use self::trial::{is_in_between, without_staged};
+pub use self::unknown::is_unproven;
 use crate::config::Config;
 use crate::forms::{Component, SCHEDULING, carry_images};
 use crate::network::Surroundings;
@@ -135,7 +137,7 @@ pub struct Plan {
     pub node: NodeChanges,
     /// The services that the changes may close to other machines.
     pub closures: Vec<Closure>,
-    /// The entries that pods get only after a boot, without the changes in `text`.
+    /// The entries that take full effect only at a boot, without the changes in `text`.
     pub awaiting_boot: Vec<LoadedValue>,
     /// The changes in `text` that join those entries.
     pub newly_awaiting_boot: Vec<LoadedValue>,

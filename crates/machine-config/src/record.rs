@@ -122,5 +122,7 @@ pub(crate) fn applied(entry: &Entry, value: &str, patch: &str) -> ConfigurationE
         saved: Vec::new(),
         legacy_merge: false,
         preexisting: false,
+        unknown: Vec::new(),
+        canary: false,
     }
 }

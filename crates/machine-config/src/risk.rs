@@ -15,6 +15,7 @@ use crate::entry::{Entry, is_within};
 use crate::network::registries;
 use crate::record::codec;
 use crate::schema::{self, Shape, Type};
+use crate::unknown::guards::has_credentials;
 
 /// When a machine runs with a change. Changes with an earlier effect are sent first, separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,10 +65,21 @@ pub struct Risk {
     pub class: Class,
     /// Whether the change restarts a service or static pod.
     pub restarts: bool,
-    /// Whether pods get the change only after the next boot, although Talos applies it at once.
+    /// Whether the change may take full effect only at the next boot, although Talos applies it at once.
     pub awaits_boot: bool,
     /// What applying the change does not do, as a clause for a status message. May be empty.
     pub note: &'static str,
+}
+
+impl Risk {
+    /// The risk of the same change if that `has_unknown` kinds or fields too.
+    pub(crate) fn with_unknown(self, has_unknown: bool) -> Self {
+        if has_unknown && self.class != Class::Reboot {
+            table::UNKNOWN
+        } else {
+            self
+        }
+    }
 }
 
 /// Whether a value may be shown.
@@ -128,7 +140,9 @@ pub fn risk_of_replacing(
 
 pub(crate) fn of_paths(paths: &[String], talos_version: Option<&str>) -> Risk {
     let each = paths.iter().map(|path| {
-        if is_before_1_14(talos_version) && covers(table::REBOOT_BEFORE_1_14, path) {
+        if schema::is_unknown(path) {
+            table::UNKNOWN
+        } else if is_before_1_14(talos_version) && covers(table::REBOOT_BEFORE_1_14, path) {
             table::AT_BOOT
         } else if is_before_1_14(talos_version) && covers(table::CREDENTIALS, path) {
             table::READ_AT_START
@@ -156,7 +170,7 @@ pub(crate) fn is_before_1_14(talos_version: Option<&str>) -> bool {
 }
 
 pub(crate) fn covers(prefixes: &str, path: &str) -> bool {
-    prefixes.split(' ').any(|prefix| is_within(path, prefix))
+    prefixes.split(' ').any(|prefix| is_within(path, prefix)) && !schema::is_hidden(path)
 }
 
 /// The paths that the patch value `value` sets or deletes, each with whether it is deleted.
@@ -242,9 +256,9 @@ pub(crate) fn needs_talos(
     if knows(schema::of(talos_version)) {
         return None;
     }
-    schema::versions()
-        .find(|(_, kinds)| knows(kinds))
-        .map(|(minor, _)| format!("1.{minor}"))
+    let tested = schema::versions().find(|(_, kinds)| knows(kinds));
+    let first = tested.map_or_else(schema::first_untested, |(minor, _)| minor);
+    (schema::minor(talos_version) < Some(first)).then(|| format!("1.{first}"))
 }
 
 pub(crate) fn sensitivity(entry: &Entry, value: &Value) -> Sensitivity {
@@ -252,7 +266,7 @@ pub(crate) fn sensitivity(entry: &Entry, value: &Value) -> Sensitivity {
         return Sensitivity::Public;
     };
     let (ty, path) = (entry.ty(), entry.path());
-    if covers(table::SECRET, &path) || has_secret(ty, &value) {
+    if covers(table::SECRET, &path) || has_secret(ty, &value) || has_credentials(entry, &value) {
         Sensitivity::Secret
     } else if !ty.knows(&value)
         || differing(ty, &path, None, Some(&value))

@@ -3,12 +3,13 @@
 use std::iter::Peekable;
 use std::sync::LazyLock;
 
+use ichor_failpoint::hides_newest_talos;
 use serde_json::Value;
 
 /// The name of the document that has no `kind`.
 pub const LEGACY: &str = "v1alpha1";
 
-/// The supported minor versions of Talos 1, oldest first. Each is parsed on first use.
+/// The tested minor versions of Talos 1, oldest first. Each is parsed on first use.
 static VERSIONS: [(u32, LazyLock<Type>); 2] = [
     (
         13,
@@ -20,10 +21,28 @@ static VERSIONS: [(u32, LazyLock<Type>); 2] = [
     ),
 ];
 
-static ANY: LazyLock<Type> = LazyLock::new(|| Type {
-    keeps_zero: true,
-    ..Type::default()
+/// The newest tested version, and what is known of the next one.
+static NEWEST: LazyLock<Type> = LazyLock::new(|| {
+    load(concat!(
+        include_str!("../types/v1.14.txt"),
+        include_str!("../types/v1.15-partial.txt")
+    ))
 });
+
+/// A value for which Talos has no type.
+static ANY: Type = untyped("*");
+/// A kind or field that only a newer Talos can have, and everything below it.
+static UNKNOWN: Type = untyped("?");
+
+const fn untyped(name: &'static str) -> Type {
+    Type {
+        name,
+        shape: Shape::Any,
+        children: Vec::new(),
+        keeps_zero: true,
+        flags: Vec::new(),
+    }
+}
 
 /// The YAML form of a type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -90,7 +109,16 @@ impl Type {
 
     /// The type below `key`. An unknown field may hold anything.
     pub fn child(&self, key: &str) -> &Self {
-        self.field(key).unwrap_or_else(|| &ANY)
+        match self.field(key) {
+            Some(field) => field,
+            None if self.shape == Shape::Struct => &UNKNOWN,
+            None => &ANY,
+        }
+    }
+
+    /// Whether the type is that of an unknown kind or field, or of a value below one.
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.name == UNKNOWN.name
     }
 
     /// The type of a list item or map value.
@@ -98,7 +126,7 @@ impl Type {
         self.children
             .first()
             .filter(|child| child.name == "*")
-            .unwrap_or_else(|| &ANY)
+            .unwrap_or(if self.is_unknown() { &UNKNOWN } else { &ANY })
     }
 
     /// The field that identifies `item`, if this list merges by key. Talos compares `physical` by
@@ -132,6 +160,7 @@ impl Type {
     /// Whether this type has every field in `value`.
     pub(crate) fn knows(&self, value: &Value) -> bool {
         match value {
+            _ if self.is_unknown() => false,
             Value::Object(map) => map.iter().all(|(key, value)| {
                 key == "$patch" || self.field(key).is_some_and(|field| field.knows(value))
             }),
@@ -158,20 +187,56 @@ pub fn suggest<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> String {
     })
 }
 
-/// The supported minor versions, oldest first, each with a struct of all document kinds.
+/// The tested minor versions, oldest first, each with a struct of all document kinds.
 pub fn versions() -> impl Iterator<Item = (u32, &'static Type)> {
-    VERSIONS.iter().map(|(minor, kinds)| (*minor, &**kinds))
+    tested().iter().map(|(minor, kinds)| (*minor, &**kinds))
 }
 
-/// The kinds of the newest version, which has all the fields of the older ones.
+fn tested() -> &'static [(u32, LazyLock<Type>)] {
+    &VERSIONS[..VERSIONS.len() - usize::from(hides_newest_talos())]
+}
+
+/// The kinds of the newest tested version, which has all the fields of the older ones.
+pub fn newest_tested() -> &'static Type {
+    &tested()[tested().len() - 1].1
+}
+
+/// The first minor version that can have unknown kinds and fields.
+pub(crate) fn first_untested() -> u32 {
+    tested()[tested().len() - 1].0 + 1
+}
+
+/// All known kinds.
 pub fn newest() -> &'static Type {
-    &VERSIONS[VERSIONS.len() - 1].1
+    if hides_newest_talos() {
+        newest_tested()
+    } else {
+        &NEWEST
+    }
 }
 
-/// The kinds of the supported version that is nearest to `version`.
+/// The kinds of the tested version that is nearest to `version`, or all known kinds for a newer one.
 pub(crate) fn of(version: Option<&str>) -> &'static Type {
-    let found = minor(version).and_then(|minor| VERSIONS.iter().find(|(known, _)| *known >= minor));
+    let found = minor(version).and_then(|minor| tested().iter().find(|(known, _)| *known >= minor));
     found.map_or_else(newest, |(_, kinds)| kinds)
+}
+
+/// Whether the dotted `path`, which may begin with a kind, leads to an unknown kind or field.
+pub(crate) fn is_unknown(path: &str) -> bool {
+    let root = if path.starts_with(char::is_uppercase) {
+        newest()
+    } else {
+        newest().child(LEGACY)
+    };
+    path.split_terminator('.')
+        .fold(root, Type::child)
+        .is_unknown()
+}
+
+/// Whether a test hides the kind with which `path` begins, so that no table may describe that kind.
+pub(crate) fn is_hidden(path: &str) -> bool {
+    let kind = || path.split('.').next().unwrap_or_default();
+    hides_newest_talos() && path.starts_with(char::is_uppercase) && is_unknown(kind())
 }
 
 /// The minor number of a version such as `v1.13.4`.

@@ -10,6 +10,7 @@ mod node;
 mod parsing;
 mod paths;
 mod secrecy;
+mod unknown;
 mod volumes;
 
 use ichor_api::TalosMachine;

@@ -1,14 +1,19 @@
-//! Sets aside the documents and fields that no supported version of Talos has.
+//! Finds the documents and fields that no tested version of Talos has.
 //!
 //! They belong to a newer Talos, and may be keys. Their types are unknown, so their scalars keep
 //! their spelling.
 
+pub mod guards;
+
 use std::collections::BTreeSet;
 
+use serde_json::Value;
+
 use crate::decode::untyped;
+use crate::merge::DIRECTIVE;
 use crate::schema::{self, LEGACY, Shape, Type};
-use crate::title;
 use crate::yaml::{self, Node};
+use crate::{Entry, title};
 
 const HEADER: [&str; 3] = ["apiVersion", "kind", "name"];
 
@@ -32,9 +37,9 @@ impl Unknown {
         documents.retain_mut(|document| {
             let text = |key| document.get(key).and_then(Node::text);
             let ty = match text("kind") {
-                None => schema::newest().field(LEGACY),
+                None => schema::newest_tested().field(LEGACY),
                 Some(kind) if text("apiVersion") == Some("v1alpha1") => {
-                    schema::newest().field(kind)
+                    schema::newest_tested().field(kind)
                 }
                 Some(_) => None,
             };
@@ -93,16 +98,9 @@ impl Part {
     fn known_type(&self) -> Option<&'static Type> {
         self.steps.first()?;
         let kind = self.header.iter().find(|(key, _)| key == "kind");
-        let root = schema::newest().field(kind.and_then(|own| own.1.text()).unwrap_or(LEGACY))?;
+        let root =
+            schema::newest_tested().field(kind.and_then(|own| own.1.text()).unwrap_or(LEGACY))?;
         self.steps.iter().try_fold(root, |ty, key| ty.field(key))
-    }
-
-    /// Adds the unknown fields of this part to `found`. A whole document has an empty key.
-    fn leaves<'n>(&'n self, found: &mut Vec<(&'n str, &'n Node)>) {
-        match self.known_type() {
-            Some(ty) => add_leaves(ty, &self.value, found),
-            None => found.push((self.steps.last().map_or("", String::as_str), &self.value)),
-        }
     }
 
     fn path(&self) -> String {
@@ -150,60 +148,78 @@ fn take_fields(ty: &Type, node: &mut Node, path: &[String], found: &mut Vec<(Vec
     });
 }
 
-/// Whether the edit from `before` to `after` leaves each unknown document as it was, and gives no
-/// unknown field another value or type. A field may go with the list item or section that holds it.
-pub fn are_kept(before: &str, after: &str) -> bool {
-    let unknown = |text| Unknown::take(&mut yaml::parse(text).unwrap_or_default()).0;
-    let old = unknown(before);
+/// The unknown kinds and fields in `value`, each with its name in `spec.allow` and its content.
+pub(crate) fn within<'v>(entry: &Entry, value: Option<&'v Value>) -> Vec<(String, &'v Value)> {
+    fn below<'v>(ty: &Type, name: &str, value: &'v Value) -> Vec<(String, &'v Value)> {
+        match value {
+            _ if ty.is_unknown() => vec![(name.to_owned(), value)],
+            _ if ty.knows(value) => Vec::new(),
+            Value::Object(fields) => {
+                let fields = fields.iter().filter(|(key, _)| *key != DIRECTIVE);
+                let each = fields.flat_map(|(key, value)| match ty.shape {
+                    Shape::Struct => below(ty.child(key), &format!("{name}.{key}"), value),
+                    _ => below(ty.child(key), name, value),
+                });
+                each.collect()
+            }
+            Value::Array(items) => {
+                let each = items.iter().map(|item| below(ty.element(), name, item));
+                each.flatten().collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+    value.map_or_else(Vec::new, |value| below(entry.ty(), &entry.map, value))
+}
+
+/// Whether two values of `entry` differ in an unknown kind or field.
+pub(crate) fn differ(entry: &Entry, a: Option<&Value>, b: Option<&Value>) -> bool {
+    within(entry, a) != within(entry, b)
+}
+
+/// Whether the edit from `before` to `after` writes no unknown value in another way. As a string,
+/// `1.10` differs from `1.1`.
+pub fn keeps_spelling(before: &str, after: &str) -> bool {
+    let scalars = |text| {
+        let mut found = BTreeSet::new();
+        for part in Unknown::take(&mut yaml::parse(text).unwrap_or_default()).0 {
+            let ty = part.known_type();
+            add_scalars(ty, &part.path(), &part.value, &mut found);
+        }
+        found
+    };
+    let old = scalars(before);
     if old.is_empty() {
         return true;
     }
-    let new = unknown(after);
-    let has = |all: &[(&str, &Node)], (key, value): (&str, &Node)| {
-        all.iter().any(|own| own.0 == key && is_alike(own.1, value))
-    };
-    let [old, new] = [&old, &new].map(|parts| {
-        let mut found = Vec::new();
-        for part in parts {
-            part.leaves(&mut found);
-        }
-        found
-    });
-    old.iter().all(|&(key, value)| {
-        let is_respelled = |own: &(&str, &Node)| own.0 == key && !has(&old, *own);
-        has(&new, (key, value)) || !(key.is_empty() || new.iter().any(is_respelled))
+    let new = scalars(after);
+    old.difference(&new).all(|(path, text, _)| {
+        let mut added = new.difference(&old);
+        !added.any(|(other, written, _)| other == path && untyped(written) == untyped(text))
     })
 }
 
-fn is_alike(a: &Node, b: &Node) -> bool {
-    match (a, b) {
-        (Node::Scalar { text, .. }, _) => a == b || (a.is_same(b) && untyped(text).is_string()),
-        (Node::List(own), Node::List(its)) => {
-            own.len() == its.len() && own.iter().zip(its).all(|(own, its)| is_alike(own, its))
-        }
-        (Node::Map(own), Node::Map(its)) => {
-            let is_in_b =
-                |(key, own): &(String, Node)| b.get(key).is_some_and(|its| is_alike(own, its));
-            own.len() == its.len() && own.iter().all(is_in_b)
-        }
-        _ => a == b,
-    }
-}
+/// The path and the text of a scalar, and whether quotes make a number or a boolean a string.
+type Spelling = (String, String, bool);
 
-/// Adds the unknown fields below `node` to `found`.
-fn add_leaves<'n>(ty: &Type, node: &'n Node, found: &mut Vec<(&'n str, &'n Node)>) {
+/// Adds the unknown scalars at and below `node`. `ty` is `None` if `node` is unknown.
+fn add_scalars(ty: Option<&Type>, path: &str, node: &Node, found: &mut BTreeSet<Spelling>) {
     match node {
         Node::Map(fields) => {
             for (key, value) in fields {
-                match ty.field(key) {
-                    Some(field) => add_leaves(field, value, found),
-                    None => found.push((key, value)),
-                }
+                let field = ty.and_then(|ty| ty.field(key));
+                add_scalars(field, &format!("{path}.{key}"), value, found);
             }
         }
-        Node::List(items) => items
-            .iter()
-            .for_each(|item| add_leaves(ty.element(), item, found)),
+        Node::List(items) => {
+            for item in items {
+                add_scalars(ty.map(Type::element), path, item, found);
+            }
+        }
+        Node::Scalar { text, plain } if ty.is_none() => {
+            let is_quoted = !plain && !untyped(text).is_string();
+            found.insert((path.to_owned(), text.clone(), is_quoted));
+        }
         Node::Null | Node::Scalar { .. } => {}
     }
 }

@@ -58,7 +58,7 @@ pub fn withdraw(configuration: &str, address: IpAddr) -> Option<Withdrawn> {
         }
     };
     let restored = restore(&withdrawn.text, &withdrawn.link)?;
-    let is_exact = crate::unknown::are_kept(configuration, &restored);
+    let is_exact = crate::unknown::keeps_spelling(configuration, &restored);
     (is_exact && File::read(&restored)?.values() == documents).then_some(withdrawn)
 }
 

@@ -15,7 +15,9 @@ use crate::network::registries;
 use crate::patch_text::PatchError;
 use crate::record::codec::{self, Layer};
 use crate::record::{Record, owned_value, read_record};
-use crate::{Entries, Entry, Seal, boot, entries, is_of, is_sealed, on_record, shown, title};
+use crate::{
+    Consent, Entries, Entry, Seal, boot, entries, is_of, is_sealed, on_record, shown, title,
+};
 
 /// A patch and its parsed entries.
 #[derive(Debug)]
@@ -31,7 +33,7 @@ impl ParsedPatch {
     pub fn new(patch: TalosConfigPatch) -> Self {
         let entries = match (dormancy(&patch), &patch.spec.patch_from) {
             (Some(why), _) => Err(why),
-            (None, None) => entries(&patch.spec.patch),
+            (None, None) => entries(&patch.spec.patch, &Consent::of(&patch.spec)),
             (None, Some(_)) => Err(PatchError::Secret(
                 "the patch is stored in a Secret, which only the agent reads".to_owned(),
             )),
@@ -115,7 +117,9 @@ pub fn inherit(
     let (wanted, patches) = (wanted(patches, machine), reaching(patches, machine));
     let running = on_record(peer).iter().filter(|own| {
         let is_staged = own.state == EntryState::Staged && own.previous.is_some();
-        (own.state == EntryState::Applied || is_staged) && own.version.is_some()
+        (own.state == EntryState::Applied || is_staged)
+            && own.version.is_some()
+            && !crate::is_unproven(peer, own)
     });
     for own in running {
         let Some((value, patch)) = boot::last_working(own) else {

@@ -187,13 +187,17 @@ fn check_patch(text: &str) {
             "{message:?}"
         );
     };
-    secrets(text, &Plain).map_or_else(check_error, drop);
-    let parsed = match entries(text) {
+    secrets(text, &ichor_machine_config::Consent::default(), &Plain).map_or_else(check_error, drop);
+    let parsed = match entries(text, &ichor_machine_config::Consent::default()) {
         Ok(parsed) => parsed,
         Err(error) => return check_error(error),
     };
     if let Some(imported) = patch(&parsed, MachineRole::ControlPlane) {
-        assert_eq!(entries(&imported).as_ref(), Ok(&parsed), "{imported}");
+        assert_eq!(
+            entries(&imported, &ichor_machine_config::Consent::default()).as_ref(),
+            Ok(&parsed),
+            "{imported}"
+        );
     }
     let mut config = MACHINE.to_owned();
     if let Some(record) = converge(Vec::new(), &wanted_by(text), &mut config) {

@@ -24,6 +24,7 @@ pub(crate) fn all(
     for (key, new) in &after.clusters {
         let mut problems = of_cluster(before.clusters.get(key), new, now);
         problems.extend(unknown_installer_targets(key, new, after));
+        problems.extend(unknown_pin_targets(key, new, after));
         found.insert(key.clone(), problems);
     }
     for (key, new) in &after.patches {
@@ -140,16 +141,26 @@ fn of_cluster(old: Option<&TalosCluster>, new: &TalosCluster, now: Timestamp) ->
         cluster::rollout(old, new, now),
         cluster::storage(old, new),
     ];
-    let mut problems: Vec<_> = results
-        .into_iter()
-        .filter_map(Result::err)
-        .map(Problem::from)
-        .collect();
-    problems.extend(
-        cluster::unused_consent(new)
-            .map(|text| Problem::new(Warning, "/metadata/annotations", text)),
-    );
-    problems
+    let refused = results.into_iter().filter_map(Result::err);
+    refused.map(Problem::from).collect()
+}
+
+/// A worker whose name is misspelled would be upgraded although it is meant to be pinned.
+fn unknown_pin_targets(key: &Key, cluster: &TalosCluster, all: &Objects) -> Vec<Problem> {
+    let pins = cluster.spec.talos.pins.iter();
+    let names = pins.flat_map(|pin| pin.target.machines.iter().flatten());
+    let is_worker = |name: &String| {
+        let mut machines = all.machines.iter();
+        machines.any(|(m, machine)| {
+            m.namespace == key.namespace && m.name == *name && !machine.is_control_plane()
+        })
+    };
+    let unknown = names.filter(|name| !all.machines.is_empty() && !is_worker(name));
+    let warn = |name| {
+        let message = format!("spec.talos.pins names {name}, but the input has no such worker");
+        Problem::new(Warning, "/spec/talos/pins", message)
+    };
+    unknown.map(warn).collect()
 }
 
 /// A machine whose name is misspelled would be upgraded without its installer.

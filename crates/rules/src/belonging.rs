@@ -114,6 +114,7 @@ mod tests {
                     credentials_secret_ref: SecretReference { name: "t".into() },
                     config_secret_ref: None,
                     version: None,
+                    pins: Vec::new(),
                 },
                 deletion_policy: ichor_api::cluster::DeletionPolicy::Orphan,
                 drain: None,

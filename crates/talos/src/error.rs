@@ -46,6 +46,11 @@ impl CallError {
         !matches!(self, Self::UnknownOutcome(_))
     }
 
+    /// Whether Talos found the request itself invalid.
+    pub fn is_invalid(&self) -> bool {
+        matches!(self, Self::Refused { code, .. } if *code == Code::InvalidArgument)
+    }
+
     /// Whether etcd reported that the member does not exist.
     pub fn is_member_not_found(&self) -> bool {
         matches!(self, Self::Refused { code, .. } if *code == Code::NotFound)

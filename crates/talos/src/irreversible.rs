@@ -363,6 +363,29 @@ impl TalosClient {
         .await
     }
 
+    /// Asks a running machine whether it would accept `configuration`, and changes nothing. Only in the
+    /// mode `try` does a dry run leave the revert of a trial in place. The response is dropped, because
+    /// it quotes the differences with their secrets.
+    pub async fn dry_run(&self, configuration: &str) -> Result<(), CallError> {
+        let request = machine::ApplyConfigurationRequest {
+            data: configuration.as_bytes().to_vec(),
+            mode: machine::apply_configuration_request::Mode::Try.into(),
+            dry_run: true,
+            ..machine::ApplyConfigurationRequest::default()
+        };
+        let mut machine = self.machine();
+        let call = machine.apply_configuration(request);
+        match self.read("ApplyConfiguration", call).await {
+            // Talos 1.13 reports this only after the configuration has passed its validation.
+            Err(CallError::Refused { message, .. })
+                if message.starts_with("this config change can't be applied in immediate mode") =>
+            {
+                Ok(())
+            }
+            result => result.map(drop),
+        }
+    }
+
     /// Replaces the whole configuration of a machine whose persistent configuration is `base`.
     /// Talos supports no precondition, so this returns any configuration that another client wrote
     /// just before and that this call overwrote. Never reboots the machine.

@@ -1,5 +1,4 @@
-//! The rules for one upgrade. They also apply to an operation that a user created, which may name a
-//! version that is newer than the compatibility table.
+//! The rules for one upgrade. They also apply to an operation that a user created.
 
 use ichor_api::conditions::UpgradeReason as Reason;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
@@ -7,10 +6,10 @@ use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_text::shell::Command;
 
-use crate::compatibility::{OLDEST_UPGRADABLE, Range, UKI_COMMAND_LINE, release};
+use crate::compatibility::{self, OLDEST_UPGRADABLE, UKI_COMMAND_LINE};
 use crate::image::{FactoryRepository, METAL};
 use crate::running::{self, name};
-use crate::{Blocker, Installer, Minor, Version, etcd, untested};
+use crate::{Blocker, Installer, Minor, Version, etcd, extensions};
 use ichor_rules::membership::may_be_member;
 
 /// Whether `installer` may be installed on `machine` now.
@@ -43,8 +42,10 @@ pub(crate) fn check_minor(
     if to.minor() == from.minor() {
         return Ok(());
     }
+    // An unknown etcd may be unable to read the data of a newer one.
+    let has_unknown_etcd = machine.is_control_plane() && compatibility::etcd(to.minor()).is_none();
     if to.minor() < from.minor()
-        && release(to.minor()).is_none_or(|r| !r.installs_over.contains(from.minor()))
+        && (has_unknown_etcd || !compatibility::installs_over(to.minor()).contains(from.minor()))
     {
         return Err(Blocker::new(
             Reason::Downgrade,
@@ -118,6 +119,9 @@ pub fn check_planned(
     {
         check_kernel_args(name(machine), &facts.legacy_endangered_kernel_args)?;
     }
+    if let Some(version) = &installer.version {
+        extensions::check_retired(cluster, machine, version)?;
+    }
     crate::overlay::check(cluster, machine, None)
 }
 
@@ -188,9 +192,8 @@ fn skips(component: Component, machine: &TalosMachine, from: &Version, to: &Vers
 
 /// The etcd of Talos `to`, if it is older than that of Talos `from`.
 pub(crate) fn older_etcd(from: &Version, to: &Version) -> Option<Minor> {
-    let older = release(to.minor()).filter(|_| to.minor() < from.minor())?;
-    let is_same = release(from.minor()).is_some_and(|r| r.etcd == older.etcd);
-    (!is_same).then_some(older.etcd)
+    let older = compatibility::etcd(to.minor()).filter(|_| to.minor() < from.minor())?;
+    (compatibility::etcd(from.minor()) != Some(older)).then_some(older)
 }
 
 /// Whether the etcd of Talos `to` can read data with the version `storage`.
@@ -223,11 +226,18 @@ pub(crate) fn downgrade_command(member: &TalosMachine, etcd: Minor) -> Command {
     talosctl.words("etcd downgrade enable").arg(etcd)
 }
 
-pub(crate) fn check_pair(talos: Minor, kubernetes: Minor) -> Result<(), Blocker> {
-    release(talos).map_or(Ok(()), |r| check_range(talos, r.kubernetes, kubernetes))
+/// Whether a machine that runs the first pair of Talos and Kubernetes may change to the second.
+pub(crate) fn check_change(running: (Minor, Minor), next: (Minor, Minor)) -> Result<(), Blocker> {
+    // An untested Talos that runs the pair has disproved the formula.
+    if running == next && compatibility::is_untested(Component::Talos, next.0) {
+        return Ok(());
+    }
+    check_pair(next.0, next.1)
 }
 
-pub(crate) fn check_range(talos: Minor, range: Range, kubernetes: Minor) -> Result<(), Blocker> {
+/// Whether `talos` supports `kubernetes`.
+pub fn check_pair(talos: Minor, kubernetes: Minor) -> Result<(), Blocker> {
+    let range = compatibility::kubernetes(talos);
     if range.contains(kubernetes) {
         return Ok(());
     }
@@ -236,10 +246,9 @@ pub(crate) fn check_range(talos: Minor, range: Range, kubernetes: Minor) -> Resu
             "Set spec.kubernetes.version to a release of {} or later",
             range.0
         )
-    } else if let Some(needed) = untested::talos_for(kubernetes) {
-        format!("Kubernetes {kubernetes} needs Talos {needed}, so set spec.talos.version too")
     } else {
-        "Choose a newer Talos version or an older Kubernetes version".to_owned()
+        let needed = compatibility::talos_for(kubernetes);
+        format!("Kubernetes {kubernetes} needs Talos {needed}, so set spec.talos.version too")
     };
     Err(Blocker::new(
         Reason::UnsupportedPair,
@@ -255,8 +264,9 @@ pub fn check_kubernetes<'m>(
     let mut versions = Vec::new();
     for machine in machines.into_iter().filter(|m| may_be_member(m)) {
         check_talos_api(machine)?;
-        check_pair(running::talos(machine)?.minor(), to.minor())?;
+        let talos = running::talos(machine)?.minor();
         let (lowest, highest) = running::kubernetes(machine)?;
+        check_change((talos, lowest.minor()), (talos, to.minor()))?;
         if highest.minor() > to.minor() {
             return Err(Blocker::new(
                 Reason::Downgrade,
@@ -306,29 +316,11 @@ pub fn check_kubelet(
 
 /// Whether the backup that a new minor version requires can be taken.
 pub fn check_backup(cluster: &TalosCluster) -> Result<(), Blocker> {
-    if cluster.spec.backup.is_some() || !requires_backup(cluster) {
+    if cluster.spec.backup.is_some() || !cluster.requires_upgrade_backup() {
         return Ok(());
-    }
-    if cluster
-        .annotation(ichor_api::names::ALLOW_UNTESTED)
-        .is_some()
-    {
-        return Err(Blocker::new(
-            Reason::BackupRequired,
-            "a cluster that permits an untested version always requires an etcd backup before a new minor version, and none is configured. Set spec.backup",
-        ));
     }
     Err(Blocker::new(
         Reason::BackupRequired,
         "an upgrade to a new minor version requires an etcd backup, and none is configured. Set spec.backup, or set spec.upgrades.backup to Skip",
     ))
-}
-
-/// Whether a new minor version waits for a backup. `Skip` does not apply while `allow-untested` has any value,
-/// so that upgrading Ichor unblocks nothing.
-pub fn requires_backup(cluster: &TalosCluster) -> bool {
-    cluster.requires_upgrade_backup()
-        || cluster
-            .annotation(ichor_api::names::ALLOW_UNTESTED)
-            .is_some()
 }

@@ -1,31 +1,22 @@
-//! Which versions work together. `make generate` writes the table from Talos' own library.
+//! Which versions work together. Each Talos release has moved every bound by one, so a formula also
+//! covers the releases that Ichor has not been tested with. Talos itself has the last word.
 
-use std::sync::LazyLock;
-
-use serde::Deserialize;
+use ichor_api::upgrade::Component;
 
 use crate::Minor;
 
 /// The oldest Talos that has the upgrade API that Ichor calls.
 pub const OLDEST_UPGRADABLE: Minor = Minor(1, 13);
 
-/// An inclusive range of minor versions.
-#[derive(Clone, Copy, Debug, Deserialize)]
-pub struct Range(pub Minor, pub Minor);
+/// The first installer that gives GRUB the image's command line if `machine.install` is absent.
+pub const UKI_COMMAND_LINE: Minor = Minor(1, 14);
 
-/// What one minor version of Talos supports.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Release {
-    /// The Talos version.
-    pub talos: Minor,
-    /// The running Talos versions that its installer accepts.
-    pub installs_over: Range,
-    /// The supported Kubernetes versions.
-    pub kubernetes: Range,
-    /// The default etcd version.
-    pub etcd: Minor,
-}
+/// How far the oldest and the newest Kubernetes of a Talos version are ahead of its minor number.
+const KUBERNETES_OFFSETS: (u64, u64) = (18, 23);
+
+/// An inclusive range of minor versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Range(pub Minor, pub Minor);
 
 impl Range {
     /// Whether the range includes `minor`.
@@ -40,20 +31,42 @@ impl std::fmt::Display for Range {
     }
 }
 
-/// The known Talos versions, oldest first.
-pub fn releases() -> &'static [Release] {
-    static TABLE: LazyLock<Vec<Release>> = LazyLock::new(|| {
-        let rows = include_str!("compatibility.jsonl").lines();
-        rows.filter_map(|row| serde_json::from_str(row).ok())
-            .collect()
-    });
-    &TABLE
+/// The newest version of `component` that this release of Ichor has been tested with.
+pub fn newest_tested(component: Component) -> Minor {
+    let talos = Minor(1, 14 - u64::from(ichor_failpoint::hides_newest_talos()));
+    match component {
+        Component::Talos => talos,
+        Component::Kubernetes => kubernetes(talos).1,
+    }
 }
 
-/// The entry for `talos`, if this release of Ichor knows that version.
-pub fn release(talos: Minor) -> Option<&'static Release> {
-    releases().iter().find(|release| release.talos == talos)
+/// Whether `version` is newer than every tested version of `component`.
+pub fn is_untested(component: Component, version: Minor) -> bool {
+    version > newest_tested(component)
 }
 
-/// The first installer that gives GRUB the image's command line if `machine.install` is absent.
-pub const UKI_COMMAND_LINE: Minor = Minor(1, 14);
+/// The Kubernetes versions that `talos` supports.
+pub fn kubernetes(talos: Minor) -> Range {
+    let at = |offset| Minor(1, talos.1.saturating_add(offset));
+    Range(at(KUBERNETES_OFFSETS.0), at(KUBERNETES_OFFSETS.1))
+}
+
+/// The oldest Talos version that supports `kubernetes`.
+pub fn talos_for(kubernetes: Minor) -> Minor {
+    Minor(1, kubernetes.1.saturating_sub(KUBERNETES_OFFSETS.1))
+}
+
+/// The running Talos versions that the installer of `talos` accepts.
+pub fn installs_over(talos: Minor) -> Range {
+    Range(Minor(talos.0, talos.1.saturating_sub(2)), talos.next())
+}
+
+/// The default etcd version of `talos`, unless that version is untested.
+pub fn etcd(talos: Minor) -> Option<Minor> {
+    match talos {
+        _ if is_untested(Component::Talos, talos) => None,
+        Minor(1, 12 | 13) => Some(Minor(3, 6)),
+        Minor(1, 14) => Some(Minor(3, 7)),
+        _ => None,
+    }
+}

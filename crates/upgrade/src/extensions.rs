@@ -8,9 +8,9 @@ use ichor_api::{TalosCluster, TalosMachine};
 use ichor_text::abridged;
 use ichor_text::shell::Command;
 
-use crate::Blocker;
 use crate::image::{EMPTY_SCHEMATIC, runs};
 use crate::running::{self, name};
+use crate::{Blocker, Minor, Version};
 
 /// Talos reports these as extensions, but its image builder generates them.
 const GENERATED: [&str; 2] = ["modules.dep", "embedded-config"];
@@ -32,6 +32,53 @@ const RENAMED: [(&str, &str); 11] = [
     ("v4l-uvc", "v4l-uvc-drivers"),
     ("xe-guest-utilities", "xen-guest-agent"),
 ];
+
+/// Extensions that a Talos version no longer has, each with its successor. The Image Factory installs
+/// the successor instead, although that is another driver.
+const RETIRED: [(Minor, &str, &str); 1] = [(
+    Minor(1, 15),
+    "nonfree-kmod-nvidia-lts",
+    "nvidia-open-gpu-kernel-modules-lts",
+)];
+
+/// Whether Talos `version` has replaced `extension` by another.
+pub fn is_retired(extension: &str, version: &Version) -> bool {
+    let mut rows = RETIRED.iter();
+    rows.any(|(since, name, _)| version.minor() >= *since && *name == current(extension))
+}
+
+/// Whether Talos `version` still has the extensions that the next image of `machine` is known to include.
+pub(crate) fn check_retired(
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    version: &Version,
+) -> Result<(), Blocker> {
+    let entry = cluster.installer_entry(machine);
+    let kept = reported(machine).filter(|_| entry.is_none_or(|entry| has_booted(machine, entry)));
+    let listed = entry.into_iter().flat_map(|entry| &entry.extensions);
+    let next: Vec<_> = (listed.map(String::as_str))
+        .chain(kept.unwrap_or_default())
+        .collect();
+    let mut rows = RETIRED.iter();
+    let Some((since, retired, successor)) =
+        rows.find(|(since, retired, _)| version.minor() >= *since && contains(&next, retired))
+    else {
+        return Ok(());
+    };
+    let swap = Command::new("kubectl ichor extensions add")
+        .arg(successor)
+        .flag("--replace", retired)
+        .flag("--machine", name(machine))
+        .flag("--of", cluster.metadata.name.as_deref().unwrap_or_default())
+        .namespace(cluster.metadata.namespace.as_deref().unwrap_or_default());
+    Err(Blocker::new(
+        UpgradeReason::ExtensionMissing,
+        format!(
+            "Talos {since} no longer has {retired}, which the image of {} includes. If the hardware supports its successor, swap the two: {swap}",
+            name(machine)
+        ),
+    ))
+}
 
 /// The name without its publisher, which is how Talos reports an extension.
 pub fn short(extension: &str) -> &str {
@@ -113,6 +160,7 @@ pub fn check(
     if missing.is_empty() {
         return Ok(());
     }
+    check_retired(cluster, machine, &running::talos(machine)?)?;
     let entry = cluster.installer_entry(machine);
     let mut peers = machines.to_vec();
     peers.retain(|m| cluster.installer_entry(m) == entry);

@@ -3,6 +3,7 @@
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::upgrade::InstallerFacts;
 use ichor_api::{TalosCluster, TalosMachine};
+use serde::Serialize;
 
 use crate::running::{self, name};
 use crate::{Blocker, Minor, Version};
@@ -132,6 +133,51 @@ impl Installer {
     /// Whether the tag names `version`, or a variant of it.
     pub fn installs(&self, version: &Version) -> bool {
         self.at(&self.repository, version).version == self.version
+    }
+}
+
+/// The installer in a machine configuration, if an upgrade installs another one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Difference {
+    /// The configured reference, without its tag.
+    pub repository: String,
+    /// The parts that differ, such as `registry`.
+    pub differs: Vec<&'static str>,
+}
+
+impl std::fmt::Display for Difference {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (parts, configured) = (self.differs.join(" and "), &self.repository);
+        write!(
+            f,
+            "another {parts} than the configured installer {configured}"
+        )
+    }
+}
+
+impl Installer {
+    /// How this image differs from the installer in the configuration of `machine`, apart from its version.
+    pub fn difference(&self, machine: &TalosMachine) -> Option<Difference> {
+        let configured = split(machine.installer_facts()?.configured_image.as_ref()?).0;
+        let both = [configured, &self.repository];
+        let parts = if let [Some(old), Some(new)] = both.map(FactoryRepository::parse) {
+            let platforms = [old, new].map(|r| r.platform.unwrap_or(METAL));
+            vec![
+                ("registry", old.factory != new.factory),
+                ("platform", platforms[0] != platforms[1]),
+                ("Secure Boot setting", old.secure_boot != new.secure_boot),
+                ("schematic", old.schematic != new.schematic),
+            ]
+        } else {
+            let [old, new] = both.map(|name| name.split_once('/').unwrap_or(("", name)));
+            vec![("registry", old.0 != new.0), ("image name", old.1 != new.1)]
+        };
+        let differs: Vec<_> = parts.into_iter().filter(|p| p.1).map(|p| p.0).collect();
+        let repository = configured.to_owned();
+        (!differs.is_empty()).then_some(Difference {
+            repository,
+            differs,
+        })
     }
 }
 

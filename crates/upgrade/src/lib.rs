@@ -14,19 +14,22 @@ pub mod overlay;
 mod plan;
 mod request;
 pub mod rollback;
+mod route;
 pub mod running;
 #[cfg(test)]
 mod tests;
 pub mod undo;
-pub mod untested;
 mod version;
 
 pub use blocker::Blocker;
 pub use checks::{
-    check_backup, check_install, check_kubelet, check_kubernetes, check_planned, is_within_skew,
-    requires_backup,
+    check_backup, check_install, check_kubelet, check_kubernetes, check_pair, check_planned,
+    is_within_skew,
 };
-pub use image::{EMPTY_SCHEMATIC, FactoryRepository, GENERIC, Installer, installer, needs_install};
-pub use plan::{Hop, Plan, PlannedMachine, plan};
+pub use image::{
+    Difference, EMPTY_SCHEMATIC, FactoryRepository, GENERIC, Installer, installer, needs_install,
+};
+pub use plan::{Hop, Plan, PlannedMachine, plan, without_skipped};
 pub use request::predecessor;
+pub use route::keeps_kubelet;
 pub use version::{InvalidVersion, Minor, Version};

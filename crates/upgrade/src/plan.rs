@@ -1,18 +1,16 @@
 //! Orders the hops from the running versions to the targets.
 
-use std::collections::{BTreeSet, VecDeque};
-
 use ichor_api::conditions::UpgradeReason as Reason;
-use ichor_api::upgrade::{Component, UpgradeOutcome};
+use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rollout::{Change, Kind};
 use ichor_rules::availability::is_off;
 use serde::Serialize;
 
-use crate::checks::{check_backup, check_kubernetes, check_machine, check_range, requires_backup};
-use crate::compatibility::{Range, release, releases};
+use crate::checks::{check_backup, check_change, check_kubelet, check_kubernetes, check_machine};
+use crate::route::{self, Route, keeps_kubelet};
 use crate::running::{self, name};
-use crate::{Blocker, Minor, Version, etcd, extensions, installer, needs_install, undo, untested};
+use crate::{Blocker, Difference, Version, compatibility, etcd, extensions, installer};
 use ichor_rules::membership::may_be_member;
 
 /// The work that brings a cluster to its targets. Nothing starts while it has a blocker.
@@ -25,6 +23,10 @@ pub struct Plan {
     pub hops: Vec<Hop>,
     /// What prevents the upgrade.
     pub blockers: Vec<Blocker>,
+    /// What prevents the upgrade of single workers. The other machines continue. Once they have
+    /// finished, these are the `blockers`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub blocked_workers: Vec<Blocker>,
     /// Whether the first hop is a Talos patch release that can run, because only a later hop is blocked.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub talos_is_independent: bool,
@@ -59,7 +61,10 @@ impl Hop {
     /// The hop as the rollout's rules see it.
     pub fn change(&self, cluster: &TalosCluster) -> Change {
         let kind = match self.component {
-            Component::Talos => Kind::Talos(cluster.target_id(Component::Talos)),
+            Component::Talos => {
+                let id = cluster.target_id(Component::Talos);
+                Kind::Talos(cluster.release_id(&id, Some(&self.to.to_string())))
+            }
             Component::Kubernetes => Kind::Kubernetes(self.to.to_string()),
         };
         Change::new(kind, true)
@@ -76,6 +81,9 @@ pub struct PlannedMachine {
     /// Its installer, in a Talos hop.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
+    /// How that installer differs from the one in the machine configuration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub configured: Option<Difference>,
 }
 
 impl Plan {
@@ -99,7 +107,7 @@ impl Plan {
             .hops
             .iter()
             .filter(|hop| hop.component == Component::Kubernetes);
-        hops.try_for_each(|hop| crate::check_kubelet(node, kubelet, &hop.from, &hop.to))
+        hops.try_for_each(|hop| check_kubelet(node, kubelet, &hop.from, &hop.to))
     }
 
     fn require<T>(&mut self, result: Result<T, Blocker>) -> Option<T> {
@@ -118,6 +126,16 @@ struct Member<'m> {
     talos: Version,
     /// The lowest and the highest version among its components.
     kubernetes: (Version, Version),
+    /// The Talos versions that it has yet to install.
+    route: Route,
+}
+
+impl Member<'_> {
+    fn allows_talos(&self, to: &Version) -> Result<(), Blocker> {
+        let (lowest, highest) = (self.kubernetes.0.minor(), self.kubernetes.1.minor());
+        check_change((self.talos.minor(), lowest), (to.minor(), lowest))?;
+        check_change((self.talos.minor(), highest), (to.minor(), highest))
+    }
 }
 
 struct Planner<'a> {
@@ -141,6 +159,29 @@ pub fn plan<'a>(
         plan.kubernetes_is_independent = true;
     }
     plan
+}
+
+/// The plan for the other machines, if `hold` is only about skipped workers whose versions allow that.
+pub fn without_skipped<'a>(
+    cluster: &'a TalosCluster,
+    machines: &'a [TalosMachine],
+    hold: &UpgradeHold,
+) -> Option<Plan> {
+    let members = machines.iter().filter(|m| may_be_member(m));
+    let (skipped, others): (Vec<_>, Vec<_>) =
+        members.partition(|m| hold.machines.iter().any(|held| held == name(m)));
+    if !hold.continues || skipped.is_empty() {
+        return None;
+    }
+    let plan = plan(cluster, others);
+    let hop = plan.hops.first()?;
+    let may_stay_behind = |m: &&TalosMachine| {
+        let kubelet = running::version(m, Component::Kubernetes);
+        let is_supported = hop.component == Component::Talos
+            || kubelet.is_some_and(|v| crate::is_within_skew(&v, &hop.to));
+        !m.is_control_plane() && is_supported
+    };
+    (skipped.iter().all(may_stay_behind) && plan.blockers.is_empty()).then_some(plan)
 }
 
 /// The plan of a Kubernetes patch release that only the Talos target blocks.
@@ -197,6 +238,7 @@ fn plan_in_order(cluster: &TalosCluster, machines: &[&TalosMachine]) -> Plan {
             machine,
             talos: plan.require(running::talos(machine))?,
             kubernetes: plan.require(running::kubernetes(machine))?,
+            route: Route::new(),
         })
     });
     let mut planner = Planner {
@@ -204,14 +246,14 @@ fn plan_in_order(cluster: &TalosCluster, machines: &[&TalosMachine]) -> Plan {
         members: members.collect(),
         plan,
     };
-    let (talos, kubernetes) = (planner.talos_route(), planner.kubernetes_route());
+    let (talos, kubernetes) = (planner.find_talos_routes(), planner.kubernetes_route());
     // An unusable Kubernetes target is reported last, because the Talos hops may not depend on it.
     let (kubernetes, mut unusable) = match kubernetes {
         Ok(route) => (route, None),
-        Err(blocker) => (VecDeque::new(), Some(blocker)),
+        Err(blocker) => (Route::new(), Some(blocker)),
     };
-    if let Some(talos) = planner.plan.require(talos) {
-        let ordered = planner.order(talos, kubernetes);
+    if planner.plan.require(talos).is_some() {
+        let ordered = planner.order(kubernetes);
         unusable = unusable.or(ordered.err());
     }
     let mut plan = planner.plan;
@@ -236,11 +278,13 @@ fn plan_in_order(cluster: &TalosCluster, machines: &[&TalosMachine]) -> Plan {
             .push(Blocker::new(Reason::ObserveMode, message));
     }
     let Some(first) = plan.hops.first() else {
+        plan.blockers.append(&mut plan.blocked_workers);
         plan.blockers.extend(unusable);
         return plan;
     };
     if first.component == Component::Kubernetes {
-        let checked = check_kubernetes(machines.iter().copied(), &first.to);
+        let included = (machines.iter().copied()).filter(|m| !keeps_kubelet(cluster, m, &first.to));
+        let checked = check_kubernetes(included, &first.to);
         plan.require(checked);
     }
     if plan.hops.iter().any(|hop| hop.backup) {
@@ -251,7 +295,7 @@ fn plan_in_order(cluster: &TalosCluster, machines: &[&TalosMachine]) -> Plan {
         && unusable.as_ref().is_some_and(|blocker| {
             matches!(
                 blocker.reason,
-                Reason::UnsupportedPair | Reason::UnknownVersion
+                Reason::UnsupportedPair | Reason::UnknownVersion | Reason::MinorSkipped
             )
         })
         && plan.hops[0].from.minor() == plan.hops[0].to.minor();
@@ -264,106 +308,75 @@ fn plan_in_order(cluster: &TalosCluster, machines: &[&TalosMachine]) -> Plan {
 }
 
 impl Planner<'_> {
-    /// The component's target, unless a machine is ahead of it.
-    fn target(&self, component: Component) -> Result<Option<Version>, Blocker> {
-        let Some(target) = self.cluster.target_version(component) else {
+    /// Gives each member its route. A worker without one blocks only itself.
+    fn find_talos_routes(&mut self) -> Result<(), Blocker> {
+        let mut failed = Vec::new();
+        for member in &mut self.members {
+            match route::talos(self.cluster, member.machine) {
+                Ok(route) => member.route = route,
+                Err(blocker) => failed.push((member.machine, &member.talos, blocker)),
+            }
+        }
+        if failed.iter().any(|(m, ..)| m.is_control_plane()) {
+            // The machine that is farthest from the target shows the whole correction.
+            failed.retain(|(m, ..)| self.cluster.pinned_version(m).is_none());
+            let ahead = failed
+                .iter()
+                .rev()
+                .filter(|f| f.2.reason == Reason::Downgrade);
+            let farthest = (ahead.max_by_key(|f| f.1)).or(failed.iter().min_by_key(|f| f.1));
+            return farthest.map_or(Ok(()), |(.., blocker)| Err(blocker.clone()));
+        }
+        let each = failed.into_iter().map(|(machine, _, blocker)| {
+            if blocker.reason == Reason::Downgrade {
+                return blocker;
+            }
+            let message = format!("{} is not upgraded: {blocker}", name(machine));
+            Blocker::new(blocker.reason, message)
+        });
+        self.plan.blocked_workers = each.collect();
+        Ok(())
+    }
+
+    /// The Kubernetes target, unless a machine is ahead of it.
+    fn kubernetes_target(&self) -> Result<Option<Version>, Blocker> {
+        let Some(target) = self.cluster.target_version(Component::Kubernetes) else {
             return Ok(None);
         };
         let target: Version = target.parse()?;
-        let versions = self.members.iter().rev().map(|m| match component {
-            Component::Talos => (m.machine, &m.talos),
-            Component::Kubernetes => (m.machine, &m.kubernetes.1),
-        });
-        match versions.max_by_key(|(_, version)| *version) {
-            Some((machine, newest)) if *newest > target => {
-                let undo = undo::command(self.cluster, component, (machine, newest), &target)
-                    .map(|command| format!(", or undo that upgrade: {command}"))
-                    .unwrap_or_default();
-                Err(Blocker::new(
-                    Reason::Downgrade,
-                    format!(
-                        "{} runs {component} {newest}, which is newer than {target}, and Ichor never downgrades automatically. Set spec.{}.version to {newest}{undo}",
-                        name(machine),
-                        component.key()
-                    ),
+        match self.members.iter().rev().max_by_key(|m| &m.kubernetes.1) {
+            Some(newest) if newest.kubernetes.1 > target => {
+                let running = (newest.machine, &newest.kubernetes.1);
+                Err(route::ahead(
+                    self.cluster,
+                    Component::Kubernetes,
+                    running,
+                    &target,
                 ))
             }
             _ => Ok(Some(target)),
         }
     }
 
-    /// The entries of `via` after `from`, then `target`.
-    fn route(
-        &self,
-        component: Component,
-        from: &Version,
-        target: &Version,
-    ) -> Result<VecDeque<Version>, Blocker> {
-        let via = self
-            .cluster
-            .via(component)
-            .iter()
-            .map(|text| text.parse::<Version>());
-        let mut stops = via.collect::<Result<BTreeSet<_>, _>>()?;
-        stops.retain(|stop| from < stop && stop < target);
-        stops.insert(target.clone());
-        let missing: Vec<String> = (from.minor().next().1..target.minor().1)
-            .map(|number| Minor(target.minor().0, number))
-            .filter(|minor| stops.iter().all(|stop| stop.minor() != *minor))
-            .map(|minor| format!("v{minor}.PATCH"))
-            .collect();
-        if missing.is_empty() {
-            return Ok(stops.into_iter().collect());
-        }
-        Err(Blocker::new(
-            Reason::MinorSkipped,
-            format!(
-                "{component} cannot skip a minor version between {from} and {target}. Add the latest patch release of each to spec.upgrades.via.{}: [{}]",
-                component.key(),
-                missing.join(", ")
-            ),
-        ))
-    }
-
-    fn talos_route(&self) -> Result<VecDeque<Version>, Blocker> {
-        let target = self.target(Component::Talos)?;
-        let outdated = self.members.iter().filter(|m| {
-            needs_install(self.cluster, m.machine, target.as_ref().unwrap_or(&m.talos))
-        });
-        let versions: BTreeSet<Version> = outdated.map(|m| m.talos.clone()).collect();
-        match (&target, versions.first()) {
-            (Some(target), Some(lowest)) => {
-                self.check_known(target)?;
-                self.route(Component::Talos, lowest, target)
-            }
-            // Without a target, a new installer keeps each machine's version.
-            _ => Ok(versions.into_iter().collect()),
-        }
-    }
-
-    fn kubernetes_route(&self) -> Result<VecDeque<Version>, Blocker> {
-        let control_planes = self.members.iter().filter(|m| m.machine.is_control_plane());
-        let (Some(target), Some(lowest), Some(reached)) = (
-            self.target(Component::Kubernetes)?,
-            self.members.iter().map(|m| &m.kubernetes.0).min(),
+    fn kubernetes_route(&self) -> Result<Route, Blocker> {
+        let Some(target) = self.kubernetes_target()? else {
+            return Ok(Route::new());
+        };
+        let members = self.members.iter();
+        let following =
+            (members.clone()).filter(|m| !keeps_kubelet(self.cluster, m.machine, &target));
+        let control_planes = members.filter(|m| m.machine.is_control_plane());
+        let (Some(lowest), Some(reached)) = (
+            following.map(|m| &m.kubernetes.0).min(),
             control_planes.map(|m| &m.kubernetes.1).max(),
         ) else {
-            return Ok(VecDeque::new());
+            return Ok(Route::new());
         };
         let is_unfinished = self.is_unfinished(reached);
         if *lowest == target && !is_unfinished {
-            return Ok(VecDeque::new());
+            return Ok(Route::new());
         }
-        if lowest.minor() != target.minor()
-            && untested::permitted(self.cluster)
-                .is_none_or(|next| !next.kubernetes.contains(target.minor()))
-            && !releases()
-                .iter()
-                .any(|r| r.kubernetes.contains(target.minor()))
-        {
-            return Err(untested::blocker(Component::Kubernetes, target.minor()));
-        }
-        let mut route = self.route(Component::Kubernetes, reached, &target)?;
+        let mut route = route::stops(self.cluster, Component::Kubernetes, reached, &target)?;
         // A stop within the current minor version must not lower a kubelet that is ahead.
         route.retain(|stop| {
             stop.minor() > reached.minor() || self.members.iter().all(|m| m.kubernetes.1 <= *stop)
@@ -394,24 +407,15 @@ impl Planner<'_> {
         last.is_some_and(|record| record.outcome != Some(UpgradeOutcome::Complete))
     }
 
-    fn order(
-        &mut self,
-        mut talos: VecDeque<Version>,
-        mut kubernetes: VecDeque<Version>,
-    ) -> Result<(), Blocker> {
+    fn order(&mut self, mut kubernetes: Route) -> Result<(), Blocker> {
         loop {
-            let allowed = talos.front().map_or(Ok(()), |to| self.allows_talos(to));
-            if allowed.is_ok()
-                && let Some(to) = talos.pop_front()
-            {
-                self.add_talos(to, talos.is_empty());
+            let next = self.members.iter().filter_map(|m| m.route.front()).min();
+            let mut installing = (self.members.iter()).filter(|m| m.route.front() == next);
+            let allowed = next.map_or(Ok(()), |to| installing.try_for_each(|m| m.allows_talos(to)));
+            if let Some(to) = next.filter(|_| allowed.is_ok()) {
+                self.add_talos(to.clone());
             } else if let Some(to) = kubernetes.pop_front() {
-                for member in &self.members {
-                    if member.kubernetes.0.minor() != to.minor() {
-                        self.known_talos(&member.talos)?;
-                    }
-                    self.check_pair(member.talos.minor(), to.minor())?;
-                }
+                self.allows_kubernetes(&to)?;
                 self.add_kubernetes(to);
             } else {
                 return allowed;
@@ -419,51 +423,25 @@ impl Planner<'_> {
         }
     }
 
-    /// The Kubernetes versions of a known or permitted Talos version.
-    fn supported(&self, talos: Minor) -> Option<Range> {
-        let next = untested::permitted(self.cluster).filter(|next| next.talos == talos);
-        release(talos)
-            .map(|r| r.kubernetes)
-            .or(next.map(|next| next.kubernetes))
-    }
-
-    fn known_talos(&self, version: &Version) -> Result<(), Blocker> {
-        self.supported(version.minor())
-            .map(drop)
-            .ok_or_else(|| untested::blocker(Component::Talos, version.minor()))
-    }
-
-    fn check_pair(&self, talos: Minor, kubernetes: Minor) -> Result<(), Blocker> {
-        self.supported(talos)
-            .map_or(Ok(()), |range| check_range(talos, range, kubernetes))
-    }
-
-    /// A patch release of the Talos version that every machine runs needs no compatibility data.
-    fn check_known(&self, to: &Version) -> Result<(), Blocker> {
-        if self.members.iter().all(|m| m.talos.minor() == to.minor()) {
-            return Ok(());
-        }
-        self.known_talos(to)
-    }
-
-    fn allows_talos(&self, to: &Version) -> Result<(), Blocker> {
-        self.check_known(to)?;
+    fn allows_kubernetes(&self, to: &Version) -> Result<(), Blocker> {
+        let control_planes = self.members.iter().filter(|m| m.machine.is_control_plane());
+        let from = control_planes.map(|m| &m.kubernetes.0).min().unwrap_or(to);
         self.members.iter().try_for_each(|member| {
-            self.check_pair(to.minor(), member.kubernetes.0.minor())?;
-            self.check_pair(to.minor(), member.kubernetes.1.minor())
+            let (talos, kubelet) = (member.talos.minor(), &member.kubernetes.0);
+            if !keeps_kubelet(self.cluster, member.machine, to) {
+                return check_change((talos, kubelet.minor()), (talos, to.minor()));
+            }
+            check_kubelet(name(member.machine), kubelet, from, to).map_err(|blocker| {
+                let message = format!("{blocker}. Its Talos {talos} supports no newer kubelet");
+                Blocker::new(blocker.reason, message)
+            })
         })
     }
 
-    fn add_talos(&mut self, to: Version, is_last: bool) {
-        let has_target = self.cluster.target_version(Component::Talos).is_some();
+    fn add_talos(&mut self, to: Version) {
         let (mut machines, mut point_of_no_return) = (Vec::new(), None);
         for member in &mut self.members {
-            let is_included = if has_target {
-                is_last || member.talos < to
-            } else {
-                member.talos == to
-            };
-            if !is_included || !needs_install(self.cluster, member.machine, &to) {
+            if member.route.pop_front_if(|next| *next == to).is_none() {
                 continue;
             }
             let image = self
@@ -476,23 +454,24 @@ impl Planner<'_> {
             }
             self.plan
                 .require(etcd::check(member.machine, &member.talos, &to));
-            if member.machine.is_control_plane()
-                && let (Some(old), Some(new)) = (release(member.talos.minor()), release(to.minor()))
-                && old.etcd < new.etcd
-            {
-                point_of_no_return = Some(format!(
-                    "when the last control plane boots, etcd converts its data to {}, which Talos {} cannot read",
-                    new.etcd, old.talos
-                ));
-            } else if member.machine.is_control_plane()
-                && member.talos.minor() < to.minor()
-                && untested::includes(Component::Talos, to.minor())
-            {
-                point_of_no_return = Some("when the last control plane boots, a newer etcd may convert its data, which prevents a rollback".to_owned());
+            let (from, is_member) = (member.talos.minor(), member.machine.is_control_plane());
+            match (compatibility::etcd(from), compatibility::etcd(to.minor())) {
+                (Some(old), Some(new)) if is_member && old < new => {
+                    point_of_no_return = Some(format!(
+                        "when the last control plane boots, etcd converts its data to {new}, which Talos {from} cannot read"
+                    ));
+                }
+                (_, None) if is_member && from < to.minor() => {
+                    point_of_no_return = Some("when the last control plane boots, a newer etcd may convert its data, which prevents a rollback".to_owned());
+                }
+                _ => {}
             }
             machines.push(PlannedMachine {
                 name: name(member.machine).to_owned(),
                 from: std::mem::replace(&mut member.talos, to.clone()),
+                configured: image
+                    .as_ref()
+                    .and_then(|image| image.difference(member.machine)),
                 image: image.map(|installer| installer.image),
             });
         }
@@ -510,11 +489,12 @@ impl Planner<'_> {
         let machines = self
             .members
             .iter_mut()
-            .filter(|m| m.kubernetes.0 < to)
+            .filter(|m| m.kubernetes.0 < to && !keeps_kubelet(self.cluster, m.machine, &to))
             .map(|member| PlannedMachine {
                 name: name(member.machine).to_owned(),
                 from: std::mem::replace(&mut member.kubernetes, (to.clone(), to.clone())).0,
                 image: None,
+                configured: None,
             });
         let machines = machines.collect();
         self.add(Component::Kubernetes, to, machines, point_of_no_return);
@@ -533,7 +513,7 @@ impl Planner<'_> {
             .min()
             .unwrap_or(&to)
             .clone();
-        let backup = from.minor() < to.minor() && requires_backup(self.cluster);
+        let backup = from.minor() < to.minor() && self.cluster.requires_upgrade_backup();
         self.plan.hops.push(Hop {
             component,
             from,

@@ -319,7 +319,7 @@ fn an_explicit_operation_may_name_the_next_unknown_minor_version() {
         ("v1.36.9", Err(Reason::Downgrade)),
     ] {
         assert_eq!(
-            check_kubernetes([&on("v1.99.0")], &to.parse().unwrap()).map_err(|b| b.reason),
+            check_kubernetes([&on("v1.16.0")], &to.parse().unwrap()).map_err(|b| b.reason),
             expected
         );
     }
@@ -362,7 +362,7 @@ fn every_blocker_names_its_fix() {
             json!({"apiServerVersion": "v1.36.4"}),
             Reason::Downgrade,
         ),
-        (talos("v1.99.0"), none(), Reason::UnknownVersion),
+        (talos("v2.0.0"), none(), Reason::UnknownVersion),
         (talos("v1.14.0-01"), none(), Reason::UnknownVersion),
         (kubernetes("v2.0.0"), none(), Reason::UnknownVersion),
         (kubernetes("v1.37.0"), none(), Reason::UnsupportedPair),
@@ -462,7 +462,9 @@ proptest! {
         }));
         let first = plan(&cluster, &machines);
         let has_old_etcd = talos == 14 && running.iter().step_by(2).any(|cp| (cp.0, cp.1) == (13, 0));
-        let is_possible = !has_old_etcd && supports(talos, base + raise) && running.iter().all(|m| m.0 <= talos);
+        let is_possible = !has_old_etcd && supports(talos, base + raise) && running.iter().step_by(2).all(|cp| cp.0 <= talos);
+        let ahead = running.iter().skip(1).step_by(2).filter(|worker| worker.0 > talos).count();
+        prop_assert!(!is_possible || first.blocked_workers.len() == ahead, "{:?}", first);
         prop_assert_eq!(first.blockers.is_empty(), is_possible, "{:?}", first);
         for (index, hop) in first.hops.iter().enumerate().filter(|_| is_possible) {
             if hop.component == Component::Kubernetes {
@@ -480,60 +482,142 @@ proptest! {
                 let [talos, kubernetes] = Component::ALL.map(|c| crate::running::version(machine, c).unwrap().minor().1);
                 prop_assert!(supports(talos, kubernetes));
             }
-            prop_assert_eq!(plan(&cluster, &machines), Plan { hops: first.hops[index + 1..].to_vec(), ..Plan::default() });
+            let mut rest = Plan { hops: first.hops[index + 1..].to_vec(), ..Plan::default() };
+            let blocked = if rest.hops.is_empty() { &mut rest.blockers } else { &mut rest.blocked_workers };
+            blocked.clone_from(&first.blocked_workers);
+            prop_assert_eq!(plan(&cluster, &machines), rest);
         }
     }
 }
 
 #[test]
-fn one_annotation_permits_only_the_next_talos_version() {
-    let running = machine(
-        "cp-1",
-        &json!({"talosVersion": "v1.14.1", "kubernetesVersion": "v1.37.0"}),
-    );
-    for (consent, talos, kubernetes, expected, helps) in [
-        ("v1.14", "v1.15.0", "v1.37.0", Reason::UnknownVersion, true),
-        ("v1.14", "v1.14.1", "v1.38.0", Reason::UnknownVersion, true),
-        ("v1.16", "v1.16.0", "v1.37.0", Reason::UnknownVersion, false),
-        ("v1.15", "v1.14.1", "v1.39.0", Reason::UnknownVersion, false),
-        (
-            "v1.15",
-            "v1.14.1",
-            "v1.38.0",
-            Reason::UnsupportedPair,
-            false,
-        ),
-        // The cluster has `backup: Skip`.
-        ("v1.15", "v1.15.0", "v1.38.0", Reason::BackupRequired, false),
+fn untested_versions_follow_the_formula() {
+    let running = json!({"talosVersion": "v1.14.1", "kubernetesVersion": "v1.37.0"});
+    for (talos, kubernetes, expected) in [
+        ("v1.15.0", "v1.38.0", None),
+        ("v1.14.1", "v1.38.0", Some(Reason::UnsupportedPair)),
+        ("v1.16.0", "v1.37.0", Some(Reason::MinorSkipped)),
+        ("v2.0.0", "v1.37.0", Some(Reason::UnknownVersion)),
     ] {
-        let mut cluster =
-            cluster(&json!({"talos": {"version": talos}, "kubernetes": {"version": kubernetes}}));
-        cluster.metadata.annotations = Some(
-            [(
-                ichor_api::names::ALLOW_UNTESTED.to_owned(),
-                consent.to_owned(),
-            )]
-            .into(),
-        );
-        let plan = plan(&cluster, [&running]);
-        assert_eq!(reasons(&plan), [expected], "{plan:?}");
+        let spec = json!({"talos": {"version": talos}, "kubernetes": {"version": kubernetes}});
         assert_eq!(
-            crate::untested::consent(&cluster, &[&running]).is_some(),
-            helps,
-            "{plan:?}"
+            reasons(&planned(&spec, &running)),
+            Vec::from_iter(expected),
+            "{spec}"
+        );
+    }
+    let spec = json!({
+        "talos": {"version": "v1.16.2"}, "kubernetes": {"version": "v1.39.1"},
+        "upgrades": {"via": {"talos": ["v1.15.9"], "kubernetes": ["v1.38.5"]}},
+    });
+    let plan = planned(&spec, &running);
+    assert_eq!(
+        hops(&plan),
+        [
+            "v1.15.9 [cp-1]",
+            "v1.16.2 [cp-1]",
+            "v1.38.5 [cp-1]",
+            "v1.39.1 [cp-1]"
+        ]
+    );
+    assert!(plan.hops.iter().all(|hop| hop.point_of_no_return.is_some()));
+}
+
+fn pinned(version: &str, kubernetes: &str) -> TalosCluster {
+    let pins = json!([{"target": {"machines": ["w-1", "cp-1"]}, "version": version}]);
+    let via =
+        json!({"kubernetes": ["v1.37.0", "v1.38.0", "v1.39.0"], "talos": ["v1.15.0", "v1.16.0"]});
+    let talos = if kubernetes < "v1.38" {
+        "v1.14.1"
+    } else {
+        "v1.17.0"
+    };
+    cluster(
+        &json!({"talos": {"pins": pins, "version": talos}, "kubernetes": {"version": kubernetes}, "upgrades": {"via": via}}),
+    )
+}
+
+#[test]
+fn a_pinned_worker_takes_its_version_and_the_kubelets_that_fit() {
+    let machines = [
+        machine("cp-1", &json!({"talosVersion": "v1.14.1"})),
+        machine("w-1", &json!({})),
+    ];
+    for (pin, kubernetes, expected) in [
+        ("v1.13.9", "v1.36.4", &["v1.36.4 [cp-1 w-1]"][..]),
+        ("v1.13.9", "v1.37.0", &["v1.37.0 [cp-1]"]),
+        (
+            "v1.14.2",
+            "v1.37.0",
+            &["v1.14.2 [w-1]", "v1.37.0 [cp-1 w-1]"],
+        ),
+    ] {
+        assert_eq!(hops(&plan(&pinned(pin, kubernetes), &machines)), expected);
+    }
+    assert_eq!(reasons(&plan(&pinned("v1.13.9", "v1.39.0"), &machines)), []);
+    assert_eq!(
+        reasons(&plan(&pinned("v1.13.9", "v1.40.0"), &machines)),
+        [Reason::UnsupportedPair]
+    );
+}
+
+#[test]
+fn a_worker_that_cannot_reach_its_target_blocks_only_itself() {
+    let cluster = cluster(&json!({"talos": {"version": "v1.15.1"}}));
+    for (version, reason) in [
+        ("v1.15.2", Reason::Downgrade),
+        ("v1.13.9", Reason::MinorSkipped),
+    ] {
+        let worker = machine("w-1", &json!({"talosVersion": version}));
+        let before = plan(
+            &cluster,
+            [
+                &machine("cp-1", &json!({"talosVersion": "v1.15.0"})),
+                &worker,
+            ],
         );
         assert_eq!(
-            plan.blockers[0].message.contains("needs Talos 1.15"),
-            (talos, kubernetes) == ("v1.14.1", "v1.38.0")
+            (hops(&before), before.blocked_workers.len()),
+            (vec!["v1.15.1 [cp-1]".to_owned()], 1)
         );
+        let after = plan(
+            &cluster,
+            [
+                &machine("cp-1", &json!({"talosVersion": "v1.15.1"})),
+                &worker,
+            ],
+        );
+        assert_eq!(reasons(&after), [reason]);
+    }
+}
+
+#[test]
+fn the_plan_names_each_difference_from_the_configured_installer() {
+    for (configured, expected) in [
+        ("factory.talos.dev/installer/RUNNING:v1.12.0", &[][..]),
+        (
+            "mirror.test/siderolabs/installer:v1.13.9",
+            &["registry", "image name"],
+        ),
+        (
+            "mirror.test/aws-installer/OTHER:v1.13.9",
+            &["registry", "platform", "schematic"],
+        ),
+    ] {
+        let plan = planned(
+            &json!({}),
+            &json!({"installer": {"configuredImage": configured}}),
+        );
+        let difference = plan.hops[0].machines[0].configured.clone();
+        assert_eq!(difference.map(|d| d.differs).unwrap_or_default(), expected);
     }
 }
 
 #[test]
 fn a_blocked_talos_target_lets_only_kubernetes_patch_releases_pass() {
     for (talos, kubernetes, passes) in [
-        ("v1.15.0", "v1.36.4", true),
-        ("v1.15.0", "v1.37.0", false),
+        ("v1.16.0", "v1.36.4", true),
+        ("v1.16.0", "v1.37.0", false),
         ("v1.14.0", "v1.36.4", false),
     ] {
         let plan = planned(

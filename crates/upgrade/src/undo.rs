@@ -3,11 +3,13 @@
 //! `undo` and the advice of `why` both call [`plan`].
 
 mod kubernetes;
+mod pins;
 mod talos;
 #[cfg(test)]
 mod tests;
 
 use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
+use ichor_api::pin::Pin;
 use ichor_api::upgrade::{Component, InstallerChoice};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::availability::is_off;
@@ -114,6 +116,8 @@ pub struct SpecEdit {
     pub versions: Vec<(Component, Version)>,
     /// The value of `spec.upgrades.installers`, if it changes.
     pub installers: Option<Vec<InstallerChoice>>,
+    /// The value of `spec.talos.pins`, if it changes.
+    pub pins: Option<Vec<Pin>>,
     /// The other machines that the agent then upgrades to the new spec.
     pub following: Vec<String>,
     /// Whether the spec keeps the undone target, because the other machines had it before the change.
@@ -225,6 +229,8 @@ struct Part {
     version: Option<Version>,
     /// The installers that the spec is set to, if they are known.
     installers: Option<Vec<InstallerChoice>>,
+    /// The pins that the spec is set to, if the change concerns only pinned workers.
+    pins: Option<Vec<Pin>>,
     has_reached_machines: bool,
     /// Whether a later upgrade installs the earlier images, and so must continue.
     is_restoring: bool,
@@ -254,9 +260,13 @@ impl<'a> Facts<'a> {
         changes.filter(move |change| component(change) == Some(of))
     }
 
-    /// The lowest and the highest version of the running machines.
+    fn is_pinned(&self, machine: &TalosMachine) -> bool {
+        self.cluster.pinned_version(machine).is_some()
+    }
+
+    /// The lowest and the highest version of the running machines without a pin.
     fn range(&self, component: Component) -> Option<(Version, Version)> {
-        let powered = self.members.iter().filter(|m| !is_off(m));
+        let powered = (self.members.iter()).filter(|m| !is_off(m) && !self.is_pinned(m));
         let ranges = powered.filter_map(|m| match component {
             Component::Talos => running::talos(m).ok().map(|own| (own.clone(), own)),
             Component::Kubernetes => running::kubernetes(m).ok(),
@@ -337,7 +347,11 @@ impl<'a> Facts<'a> {
         let lacks_installer = |m: &&TalosMachine| {
             !is_off(m) && running::talos(m).is_ok_and(|own| needs_install(self.cluster, m, &own))
         };
+        if component == Component::Talos && self.passed_pin().is_some() {
+            return true;
+        }
         let is_new = target > Some(highest)
+            || (component == Component::Talos && self.behind_pin().next().is_some())
             || (component == Component::Talos && self.members.iter().any(lacks_installer));
         // A hold keeps the target of an operation that was canceled or undone.
         let is_held = self.cluster.upgrade_hold().is_some_and(|hold| {
@@ -348,7 +362,7 @@ impl<'a> Facts<'a> {
 
     fn part(&self, component: Component, subject: Subject<'a>) -> Result<Part, Refusal> {
         match component {
-            Component::Talos => self.talos(subject),
+            Component::Talos => self.pinned(subject).unwrap_or_else(|| self.talos(subject)),
             Component::Kubernetes => self.kubernetes(subject),
         }
     }
@@ -402,11 +416,11 @@ pub fn plan<'a>(facts: &Facts<'a>, subject: Subject<'a>) -> Result<Undo, Refusal
             reverted.and_then(|other| facts.part(component, Subject::Change(other)).ok())
         };
         is_withdrawal &= part.as_ref().is_none_or(|part| !part.has_reached_machines);
-        let is_idle = |part: &Part| own.is_none() && part.returns.is_none();
+        let is_idle = |part: &Part| own.is_none() && part.returns.is_none() && part.pins.is_none();
         let is_held = parts
             .iter()
             .flatten()
-            .any(|part: &Part| own.is_some() && part.version.is_none());
+            .any(|part: &Part| (own.is_some() && part.version.is_none()) || part.pins.is_some());
         parts[at] = match part {
             Some(part) if !is_idle(&part) => Some(part),
             _ if is_held => None,
@@ -462,8 +476,12 @@ impl Facts<'_> {
             .installers
             .clone()
             .filter(|new| new != self.cluster.installers());
+        edit.pins = (talos.pins.clone()).filter(|new| *new != self.cluster.spec.talos.pins);
+        edit.is_held &= edit.pins.is_none() && edit.installers.is_none();
         let is_changed = talos.has_reached_machines || edit.installers.is_some();
-        if !is_changed || (own == Some(Component::Talos) && talos.version.is_none()) {
+        let is_for_some =
+            talos.pins.is_some() || (own == Some(Component::Talos) && talos.version.is_none());
+        if !is_changed || (is_for_some && edit.installers.is_none()) {
             return Ok(edit);
         }
         let version = talos
@@ -482,6 +500,7 @@ impl Facts<'_> {
         let returning = talos.returns.iter().flat_map(|all| &all.machines);
         for machine in self.members.iter().filter(|m| !is_off(m)) {
             let name = running::name(machine);
+            let version = version.filter(|_| !self.is_pinned(machine));
             let image = returning
                 .clone()
                 .find(|own| own.name == name)

@@ -1,7 +1,8 @@
-//! Sets the versions or the installers of a cluster.
+//! Sets the versions, the pins or the installers of a cluster.
 
 use std::collections::BTreeSet;
 
+use ichor_api::pin::Pin;
 use ichor_api::upgrade::Component;
 use ichor_text::printable;
 
@@ -65,5 +66,12 @@ pub fn change((component, version): (Component, String)) -> Change {
             Component::Kubernetes => &["spec", "kubernetes", "version"],
         },
         value: version.into(),
+    }
+}
+
+pub fn pins(pins: &[Pin]) -> Change {
+    Change {
+        path: &["spec", "talos", "pins"],
+        value: serde_json::json!(pins),
     }
 }

@@ -1,14 +1,19 @@
 //! Defines the arguments of `upgrade` and `plan upgrade`.
 
 use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
 use ichor_api::TalosCluster;
+use ichor_api::pin::pin;
 use ichor_api::upgrade::Component;
 use ichor_upgrade::Version;
 
 use super::cluster::ClusterArg;
+use super::complete::complete_machine;
+use super::parse::parse_machine_or_node;
 use crate::client::factory::Factories;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
+use crate::client::target::find;
 use crate::ui::error::Error;
 use crate::ui::io::Env;
 
@@ -21,6 +26,9 @@ pub struct VersionsArgs {
     /// The Kubernetes version, such as v1.37.0. Defaults to spec.kubernetes.version
     #[arg(long, value_name = "VERSION")]
     pub kubernetes: Option<Version>,
+    /// Pin these workers to the Talos version, instead of setting the cluster's version
+    #[arg(long, value_name = "MACHINE", value_delimiter = ',', requires = "talos", conflicts_with = "kubernetes", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
+    pub machine: Vec<String>,
     /// URL of the Image Factory that is asked about the machines' extensions. Defaults to ICHOR_FACTORY, then the registry of each installer. "none" skips the check
     #[arg(long, value_name = "URL")]
     pub factory: Option<String>,
@@ -33,17 +41,39 @@ pub fn factories<'a>(args: &'a VersionsArgs, env: &'a Env) -> Factories<'a> {
     Factories { flag, env }
 }
 
+/// The requested versions of the whole cluster.
 pub fn requested(args: &VersionsArgs) -> impl Iterator<Item = (Component, String)> {
     let versions = Component::ALL
         .into_iter()
-        .zip([&args.talos, &args.kubernetes]);
+        .zip([&args.talos, &args.kubernetes])
+        .filter(|_| args.machine.is_empty());
     versions.filter_map(|(component, version)| Some((component, version.as_ref()?.to_string())))
 }
 
-/// The cluster as it would be with the requested versions.
-pub async fn with_targets(session: &Session, args: &VersionsArgs) -> Result<TalosCluster, Error> {
-    let mut cluster =
-        resources::named_or_only_cluster(session, args.cluster.name(), "plan upgrade").await?;
+/// The cluster as it is stored.
+pub async fn stored(session: &Session, args: &VersionsArgs) -> Result<TalosCluster, Error> {
+    resources::named_or_only_cluster(session, args.cluster.name(), "plan upgrade").await
+}
+
+/// `cluster` as it would be with the requested versions.
+pub async fn with_targets(
+    session: &Session,
+    mut cluster: TalosCluster,
+    args: &VersionsArgs,
+) -> Result<TalosCluster, Error> {
+    for (typed, version) in args.machine.iter().zip(args.talos.iter().cycle()) {
+        let (machine, name) = (find(session, typed).await?, name_of(&cluster.metadata));
+        if machine.is_control_plane() || machine.spec.cluster_ref.name != name {
+            return Err(Error::usage(format!(
+                "{typed} cannot be pinned, because it is not a worker of TalosCluster {name}"
+            )));
+        }
+        pin(
+            &mut cluster.spec.talos.pins,
+            name_of(&machine.metadata),
+            &version.to_string(),
+        );
+    }
     for (component, version) in requested(args) {
         match component {
             Component::Talos => cluster.spec.talos.version = Some(version),

@@ -42,12 +42,11 @@ pub enum Exported {
 }
 
 /// The annotations that are settings. Without the first, a removal would wipe the machine.
-const LASTING: [&str; 5] = [
+const LASTING: [&str; 4] = [
     names::SKIP_RESET,
     names::SKIP_STORAGE_WAIT,
     names::IGNORE_STORAGE,
     names::MAY_BE_OFF,
-    names::ALLOW_UNTESTED,
 ];
 
 pub async fn run(session: &Session, args: &ExportArgs, io: &mut Io<'_>) -> Result<u8, Error> {

@@ -53,7 +53,13 @@ pub enum ExtensionsAction {
     ///
     /// Opens a pull request if Git manages the TalosCluster. A direct change requires the RBAC verb override, because an installer runs as root. A server dry run uploads the schematic.
     #[command(after_help = examples!("extensions add iscsi-tools --role worker -w"))]
-    Add(ExtensionsArgs),
+    Add {
+        #[command(flatten)]
+        args: ExtensionsArgs,
+        /// Remove this extension in the same installation
+        #[arg(long, value_name = "EXTENSION")]
+        replace: Option<String>,
+    },
     /// Remove extensions, which reboots the machines
     ///
     /// Opens a pull request if Git manages the TalosCluster. A direct change requires the RBAC verb override, because an installer runs as root. A server dry run uploads the schematic.
@@ -89,7 +95,7 @@ pub async fn run(
         ExtensionsAction::List { scope, available } => {
             return Box::pin(list::run(session, scope, *available, io)).await;
         }
-        ExtensionsAction::Add(args) => (Verb::Add, args),
+        ExtensionsAction::Add { args, replace } => (Verb::Add(replace.as_deref()), args),
         ExtensionsAction::Remove(args) => (Verb::Remove, args),
     };
     Box::pin(edit::run(session, verb, args, io)).await
@@ -171,9 +177,10 @@ impl Selection {
         self.machines.iter().filter(is_selected)
     }
 
-    /// The Talos version whose extensions are on offer: the target, or else the newest running one.
-    fn version(&self) -> Result<Version, Error> {
-        let target = self.cluster.spec.talos.version.as_deref();
+    /// The Talos version whose extensions are on offer to `machine`: its target, or else the newest running one.
+    fn version(&self, machine: Option<&TalosMachine>) -> Result<Version, Error> {
+        let pin = machine.and_then(|machine| self.cluster.pinned_version(machine));
+        let target = pin.or(self.cluster.spec.talos.version.as_deref());
         let members = self.machines.iter().filter(|m| may_be_member(m));
         let newest = members.filter_map(|m| running::talos(m).ok()).max();
         let version = target.and_then(|text| text.parse().ok()).or(newest);

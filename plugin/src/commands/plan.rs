@@ -11,7 +11,7 @@ use crate::args::complete::{complete_machine, complete_machine_or_node};
 use crate::args::examples;
 use crate::args::machines::{MachineArg, SelectionArgs};
 use crate::args::parse::parse_machine_or_node;
-use crate::args::versions::{VersionsArgs, factories, with_targets};
+use crate::args::versions::{VersionsArgs, factories, stored, with_targets};
 use crate::client::session::Session;
 use crate::client::target;
 use crate::plan::rollout::{RolloutPlan, plans};
@@ -131,7 +131,7 @@ fn print<'a>(
 
 /// Prints the plan. The exit code tells whether the upgrade is blocked.
 pub async fn upgrade(session: &Session, args: &VersionsArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    let cluster = with_targets(session, args).await?;
+    let cluster = with_targets(session, stored(session, args).await?, args).await?;
     let preview = preview(session, &cluster, factories(args, &session.env)).await?;
     match io.output {
         Some(form @ (Output::Json | Output::Yaml)) => output::document(io, form, &preview)?,

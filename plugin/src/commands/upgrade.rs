@@ -1,20 +1,22 @@
 //! `kubectl ichor upgrade`: sets the target versions of a cluster.
 
 use clap::{ArgGroup, Args};
+use ichor_upgrade::running;
 
-use crate::actions::upgrade::{change, submit};
+use crate::actions::upgrade::{change, pins, submit};
 use crate::actions::write::flow::Call;
 use crate::args::examples;
-use crate::args::versions::{VersionsArgs, factories, requested, with_targets};
+use crate::args::versions::{VersionsArgs, factories, requested, stored, with_targets};
 use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags, on_server};
 use crate::client::resources::name_of;
 use crate::client::session::Session;
+use crate::client::target::find;
 use crate::plan::upgrade::preview;
 use crate::plan::write::Action;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
-use crate::watch::upgrade;
+use crate::watch::{upgrade, wait};
 
 /// Upgrade Talos and Kubernetes
 ///
@@ -22,7 +24,7 @@ use crate::watch::upgrade;
 #[derive(Args, Clone, Debug)]
 #[command(
     override_usage = "kubectl ichor upgrade [OPTIONS] [CLUSTER]",
-    after_help = examples!("upgrade --talos v1.14.1 --kubernetes v1.37.0 -w", "upgrade -w")
+    after_help = examples!("upgrade --talos v1.14.1 --kubernetes v1.37.0 -w", "upgrade --talos v1.13.9 --machine worker-1", "upgrade -w")
 )]
 #[command(mut_arg("dry_run", on_server))]
 #[command(group(ArgGroup::new("request").args(["talos", "kubernetes", "watch"]).required(true).multiple(true)))]
@@ -43,12 +45,13 @@ pub struct UpgradeArgs {
 /// Sets the versions directly, in a pull request or with override.
 pub async fn run(session: &Session, args: &UpgradeArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::CHANGES, "upgrade")?;
-    let cluster = with_targets(session, &args.versions).await?;
-    let (name, changes) = (
-        name_of(&cluster.metadata),
-        requested(&args.versions).map(change).collect::<Vec<_>>(),
-    );
+    let stored = stored(session, &args.versions).await?;
+    let base = (!args.versions.machine.is_empty()).then(|| pins(&stored.spec.talos.pins));
+    let cluster = with_targets(session, stored, &args.versions).await?;
+    let name = name_of(&cluster.metadata);
     let versions: Vec<_> = requested(&args.versions).collect();
+    let mut changes: Vec<_> = versions.iter().cloned().map(change).collect();
+    changes.extend(base.as_ref().map(|_| pins(&cluster.spec.talos.pins)));
     if changes.is_empty() {
         output::only(io.output, &[], "upgrade without a version")?;
         return Box::pin(upgrade::run(session, name, &versions, io)).await;
@@ -59,19 +62,29 @@ pub async fn run(session: &Session, args: &UpgradeArgs, io: &mut Io<'_>) -> Resu
         || (preview.plan.kubernetes_is_independent
             && preview.holds.is_empty()
             && args.versions.talos.is_none());
+    // A pin that installs nothing is often the way out of a blocked upgrade.
+    let mut only_holds = base.is_some();
+    for typed in &args.versions.machine {
+        only_holds &= running::talos(&find(session, typed).await?).ok() >= args.versions.talos;
+    }
     let dry_run = session.is_dry();
     let call = Call {
         versions: &changes,
+        base: base.as_ref(),
         silent: args.write.yes,
         override_asked: args.git.override_,
         ..Call::new(session, Action::Upgrade, name)
     };
-    let code = Box::pin(submit(call, Some(&preview), queue, io)).await?;
+    let code = Box::pin(submit(call, Some(&preview), queue || only_holds, io)).await?;
     if code != exit::DONE || dry_run {
         return Ok(code);
     }
     if args.follow.watch {
         io.lines_to_stderr = io.output.is_some();
+        if base.is_some() {
+            let has_pins = |object: &serde_json::Value| changes[0].is_made(object);
+            wait::for_sync(session, Action::Upgrade, name, has_pins, io).await?;
+        }
         return Box::pin(upgrade::run(session, name, &versions, io)).await;
     }
     if !preview.plan.is_up_to_date() {

@@ -4,16 +4,18 @@ pub mod availability;
 pub mod clients;
 pub mod differences;
 pub mod obstacles;
+pub mod untested;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::conditions::READY;
 use ichor_api::migration::HOLD_CAUSE;
 use ichor_api::reason::Reason;
-use ichor_api::upgrade::Component;
+use ichor_api::upgrade::{Component, UpgradeHold};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_diagnosis::age::{Clock, about};
 use ichor_diagnosis::history::Pace;
+use ichor_machine_config::on_record;
 use ichor_rollout::{Gate, Wait};
 use ichor_rules::availability::is_off;
 use ichor_rules::drain::workloads::Interruption;
@@ -21,7 +23,7 @@ use ichor_rules::membership::may_be_member;
 use ichor_rules::nodes::{NodeSummary, foreign};
 use ichor_schedule::window::Closed;
 use ichor_text::abridged;
-use ichor_upgrade::{Plan, untested};
+use ichor_upgrade::{Plan, keeps_kubelet, without_skipped};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
@@ -148,18 +150,29 @@ impl Preview {
     /// Plans the upgrade. `here` holds the flags for suggested commands.
     pub fn new(cluster: &TalosCluster, machines: &[TalosMachine], here: &str) -> Self {
         let (plan, not_checked) = known_plan(cluster, machines);
+        let hold = current_hold(cluster);
+        let partial = hold.and_then(|hold| without_skipped(cluster, machines, hold));
+        let (skipped, hold) = if partial.is_some() {
+            (hold, None)
+        } else {
+            (None, hold)
+        };
+        let plan = partial.unwrap_or(plan);
         let members: Vec<_> = machines.iter().filter(|m| may_be_member(m)).collect();
         let (holds, mut notes) = if plan.hops.is_empty() {
             (Vec::new(), Vec::new())
         } else {
             (
-                holds(cluster, &members, &plan, here),
+                holds(cluster, hold, &members, &plan, here),
                 notes(cluster, &members, &plan),
             )
         };
-        if let Some(consent) = untested::consent(cluster, &members) {
-            notes.extend(["To permit the untested version, set this annotation in Git, or with the role ichor-admin:".to_owned(), format!("  {consent}{here}")]);
-        }
+        notes.extend(skipped.map(|hold| {
+            format!(
+                "These machines are left out, because an upgrade skipped them: {}.",
+                abridged(&hold.machines, SHOWN)
+            )
+        }));
         Self {
             cluster: name_of(&cluster.metadata).to_owned(),
             reboots: plan.reboots(),
@@ -259,18 +272,22 @@ impl Preview {
     }
 }
 
+/// The hold on automatic upgrades, unless the targets of `cluster` end that hold.
+fn current_hold(cluster: &TalosCluster) -> Option<&UpgradeHold> {
+    cluster.upgrade_hold().filter(|hold| {
+        let has_target = |c: &Component| hold.targets.contains(&cluster.target_id(*c));
+        Component::ALL.iter().any(has_target)
+    })
+}
+
 fn holds(
     cluster: &TalosCluster,
+    hold: Option<&UpgradeHold>,
     members: &[&TalosMachine],
     plan: &Plan,
     here: &str,
 ) -> Vec<String> {
     let resume = ichor("resume", format_args!("tcl/{}", name_of(&cluster.metadata)));
-    let hold = cluster.upgrade_hold().filter(|hold| {
-        Component::ALL
-            .iter()
-            .any(|c| hold.targets.contains(&cluster.target_id(*c)))
-    });
     let causes = [
         cluster
             .restore_hold()
@@ -288,7 +305,7 @@ fn holds(
         })
         .collect();
     if hold.is_some_and(|hold| hold.continues) {
-        holds.push("Kubernetes upgrades continue without skipped workers, within the kubelet's version skew".to_owned());
+        holds.push("The upgrades of other machines continue without skipped workers, within the kubelet's version skew".to_owned());
     }
     let control_planes: Vec<_> = members
         .iter()
@@ -335,22 +352,7 @@ fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<
         "Warning: kernel arguments from the schematics in spec.upgrades.installers have no effect on {}. To apply them, set machine.install.grubUseUKICmdline to true first.",
         abridged(&ignoring, SHOWN)
     );
-    let is_untested = |component| {
-        plan.hops.iter().any(|hop| {
-            hop.component == component
-                && hop.from.minor() < hop.to.minor()
-                && untested::includes(component, hop.to.minor())
-        })
-    };
     let notes = [
-        (
-            is_untested(Component::Talos),
-            "Warning: this Talos version is untested. Ichor cannot check etcd's requirements or removed settings, and does not move the virtual IP. Read the release notes.",
-        ),
-        (
-            is_untested(Component::Kubernetes),
-            "Warning: this Kubernetes version is untested. Ichor does not know which APIs, flags and feature gates it removes. Read the release notes.",
-        ),
         (!ignoring.is_empty() && plan.reboots() > 0, ignores.as_str()),
         (!unready.is_empty(), waits.as_str()),
         (
@@ -362,7 +364,7 @@ fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<
             "Before each step, the agent checks that its images can be pulled.",
         ),
         (
-            has_kubernetes && !is_untested(Component::Kubernetes),
+            has_kubernetes && untested::hop(plan, Component::Kubernetes).is_none(),
             "It also checks for Kubernetes APIs and flags that the new version removes.",
         ),
         (
@@ -370,11 +372,39 @@ fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<
             "Machines start only while the health checks pass.",
         ),
     ];
-    notes
-        .iter()
-        .filter(|(applies, _)| *applies)
-        .map(|(_, note)| (*note).to_owned())
+    let patched = members.iter().flat_map(|m| on_record(m)).cloned();
+    let unchecked = untested::unchecked(plan, patched).into_iter();
+    let notes = notes.iter().filter(|(applies, _)| *applies);
+    unchecked
+        .map(|subject| format!("Not checked: {subject}."))
+        .chain(exceptions(cluster, members, plan))
+        .chain(notes.map(|(_, note)| (*note).to_owned()))
         .collect()
+}
+
+/// Describes the workers that do not follow the other machines.
+fn exceptions(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<String> {
+    let blocked = plan.blocked_workers.iter().take(SHOWN);
+    let mut notes: Vec<_> = blocked
+        .map(|blocker| format!("Warning: {blocker}"))
+        .collect();
+    if !cluster.spec.talos.pins.is_empty() {
+        notes.push(format!("{}.", cluster.describe_pins()));
+    }
+    let last = plan
+        .hops
+        .iter()
+        .rfind(|hop| hop.component == Component::Kubernetes);
+    let mut keeping = members.to_vec();
+    keeping.retain(|m| last.is_some_and(|hop| keeps_kubelet(cluster, m, &hop.to)));
+    if !keeping.is_empty() {
+        let names: Vec<_> = keeping.iter().map(|m| name_of(&m.metadata)).collect();
+        notes.push(format!(
+            "These workers keep an older kubelet, because their Talos supports no newer one: {}.",
+            abridged(&names, SHOWN)
+        ));
+    }
+    notes
 }
 
 /// When automatic work may start again.

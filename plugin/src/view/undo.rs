@@ -54,13 +54,15 @@ impl Report {
             .installers
             .as_ref()
             .map(|all| ("upgrades.installers".to_owned(), serde_json::json!(all)));
+        let pins =
+            (spec.pins.as_ref()).map(|all| ("talos.pins".to_owned(), serde_json::json!(all)));
         Self {
             change: change.filter(|own| !own.name.is_empty()).cloned(),
             talos: undo.talos,
             kubernetes: undo.kubernetes,
             staying: undo.staying,
             canceled,
-            spec: versions.chain(installers).collect(),
+            spec: versions.chain(installers).chain(pins).collect(),
             following: spec.following,
             ..Self::default()
         }
@@ -116,6 +118,16 @@ impl Preview<'_> {
             format!("spec.{}.version will be set back to {version}.", own.key())
         }));
         lines.extend(spec.installers.iter().flat_map(|all| installers(all)));
+        lines.extend(spec.pins.iter().map(|all| {
+            let all = all
+                .iter()
+                .map(ToString::to_string)
+                .reduce(|a, b| format!("{a}; {b}"));
+            format!(
+                "spec.talos.pins will be set back to: {}.",
+                all.as_deref().unwrap_or("none")
+            )
+        }));
         if !spec.following.is_empty() {
             let names: Vec<_> = spec.following.iter().map(String::as_str).collect();
             lines.push(format!(

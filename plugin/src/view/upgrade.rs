@@ -135,20 +135,19 @@ fn step(hop: &Hop, extensions: Option<&str>, shown: usize) -> (String, Vec<Strin
         Component::Talos => format!("Talos {} from another installer", hop.to),
         Component::Kubernetes => format!("Finish the upgrade to Kubernetes {}", hop.to),
     };
-    let mut images: Vec<(Option<&str>, Vec<&str>)> = Vec::new();
+    let mut images: Vec<(_, Vec<&str>)> = Vec::new();
     for machine in &hop.machines {
-        match images
-            .iter_mut()
-            .find(|(image, _)| *image == machine.image.as_deref())
-        {
+        let image = (machine.image.as_deref(), machine.configured.as_ref());
+        match images.iter_mut().find(|(other, _)| *other == image) {
             Some((_, names)) => names.push(&machine.name),
-            None => images.push((machine.image.as_deref(), vec![&machine.name])),
+            None => images.push((image, vec![&machine.name])),
         }
     }
     let mut details = Vec::new();
-    for (image, names) in images {
+    for ((image, configured), names) in images {
         details.push(abridged(&names, shown));
         details.extend(image.map(|image| format!("  {image}")));
+        details.extend(configured.map(|difference| format!("  This image has {difference}.")));
     }
     if hop.backup {
         details.push(

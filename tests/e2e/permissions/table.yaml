@@ -54,6 +54,11 @@ TalosCluster:
   - {field: spec.schedulable, needs: override, when: "false", values: ["false"]}
   - field: spec.talos
     values: [{version: v1.14.2}, {configSecretRef: {name: other}}, {credentialsSecretRef: {name: other}}]
+  - field: spec.talos.pins
+    values:
+      - [{version: v1.14.1, target: {role: worker}}]
+      - [{version: v1.14.1, target: {machines: [a]}}]
+      - [{version: v1.14.1, target: {selector: {matchLabels: {a: b}, matchExpressions: [{key: a, operator: In, values: [b]}]}}}]
   - {field: spec.storage, values: [{drivers: {csi.example.com: External}}]}
   - {field: spec.upgrades.backup, values: [Skip]}
   - field: spec.upgrades.installers
@@ -75,7 +80,6 @@ TalosCluster:
   - {field: skip-storage-wait, values: ["true"]}
   - {field: ignore-storage, values: [a/b]}
   - {field: start, needs: override, values: [token]}
-  - {field: allow-untested, needs: override-or-git, values: [v1.15]}
 TalosHistory: []
 TalosMachine:
   - {field: spec.address, values: [192.0.2.2]}

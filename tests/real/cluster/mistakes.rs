@@ -16,7 +16,7 @@ use super::configuration::{create_patch, prepare};
 use super::judge::{self, Damage};
 use super::{report, run, scenario, scenario_with, until_machines, until_operations};
 
-fn document(kind: &str, fields: &str) -> String {
+pub fn document(kind: &str, fields: &str) -> String {
     format!("---\n{{apiVersion: v1alpha1, kind: {kind}, {fields}}}\n")
 }
 
@@ -72,7 +72,7 @@ async fn enforce_mtu(cluster: &Cluster) {
 }
 
 /// The nodes that would boot with `part` in their configuration.
-async fn keeping(cluster: &Cluster, part: &str) -> Vec<usize> {
+pub async fn keeping(cluster: &Cluster, part: &str) -> Vec<usize> {
     let mut nodes = Vec::new();
     for node in cluster.layout.nodes() {
         let (active, persistent) = cluster
@@ -87,7 +87,7 @@ async fn keeping(cluster: &Cluster, part: &str) -> Vec<usize> {
     nodes
 }
 
-async fn until(cluster: &Cluster, name: &str, reason: &str) {
+pub async fn until(cluster: &Cluster, name: &str, reason: &str) {
     let mut last = String::new();
     let has_reason = |all: &[TalosConfigPatch]| {
         let patch = all.iter().find(|patch| patch.name_any() == name)?;

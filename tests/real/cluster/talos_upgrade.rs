@@ -27,7 +27,7 @@ const OLD: &str = "v1.13.9";
 const NEW: &str = "v1.14.1";
 const KUBERNETES: &str = "v1.34.3";
 
-fn old_talos(control_planes: usize) -> Layout {
+pub fn old_talos(control_planes: usize) -> Layout {
     Layout {
         previous_talos: true,
         ..Layout::control_planes(control_planes)
@@ -35,7 +35,7 @@ fn old_talos(control_planes: usize) -> Layout {
 }
 
 /// Changes the TalosCluster as a commit would: with one `kubectl apply` of its whole manifest.
-async fn commit(cluster: &Cluster, edit: impl FnOnce(&mut Value)) {
+pub async fn commit(cluster: &Cluster, edit: impl FnOnce(&mut Value)) {
     let api: Api<TalosCluster> = Api::namespaced(cluster.client.clone(), CLUSTERS_NAMESPACE);
     let mut spec = json!(api.get("main").await.unwrap().spec);
     edit(&mut spec);

@@ -34,7 +34,7 @@ async fn merge_versions(
     let (gitea, (folder, _)) = (env.real_git().gitea(), FILE.rsplit_once('/').unwrap());
     for (version, reason, verdict) in [
         ("v1.36.3", "VersionsMatch", good),
-        ("v1.38.0", "UnknownVersion", bad),
+        ("v1.38.0", "MinorSkipped", bad),
         ("v1.36.4", "UpgradeWaiting", good),
     ] {
         cluster["spec"]["kubernetes"] = json!({"version": version});

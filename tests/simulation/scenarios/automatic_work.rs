@@ -90,7 +90,7 @@ fn patch_releases_of_an_unknown_talos_version_are_installed() {
         );
         world.settle().await;
         world.edit_cluster(json!({"kubernetes": {"version": "v1.37.0"}}));
-        world.up_to_date("UnknownVersion").await;
+        world.up_to_date("UnsupportedPair").await;
     });
 }
 

@@ -17,6 +17,7 @@ mod reverts;
 mod risks;
 mod scale;
 mod trials;
+mod unknown;
 
 use base64::Engine as _;
 use ichor_api::TalosMachine;

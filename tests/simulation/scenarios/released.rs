@@ -76,7 +76,10 @@ fn check(situation: Situation, name: &str, releases: &[&str]) {
             assert_eq!(calls, fixture.calls, "{release}");
             continue;
         };
-        assert!(RELEASES[..3].contains(release), "{release} needs no resume");
+        assert!(
+            RELEASES[..3].contains(release) || situation == Situation::UnknownMinorRelease,
+            "{release} needs no resume"
+        );
         let early = [calls.untouched, calls.without_the_cause].concat();
         let in_flight = situation.machine_in_flight();
         let is_started = |call: &String| in_flight.is_none_or(|name| !call.ends_with(name));

@@ -381,6 +381,21 @@ pub fn bind_volume(world: &World, mut spec: Value) {
     );
 }
 
+/// Writes the installer entry that `extensions add` would write. That command needs an Image Factory.
+pub fn set_extension(world: &World, machine: &str, extension: &str) {
+    let extensions = [format!("siderolabs/{extension}")];
+    let schematic =
+        json!({"customization": {"systemExtensions": {"officialExtensions": extensions}}});
+    let id = world
+        .sim
+        .registry()
+        .factory
+        .register(&schematic.to_string());
+    let repository = format!("factory.talos.dev/metal-installer/{}", id.unwrap());
+    let entry = json!({"target": {"machines": [machine]}, "repository": repository, "extensions": extensions});
+    world.edit_cluster(json!({"upgrades": {"installers": [entry]}}));
+}
+
 /// Makes the pods of the DaemonSet `cni` fail on this Talos version, without an update of their template.
 pub fn break_network(world: &World, version: Option<&str>) {
     world.faults().network_fails_on = version.map(str::to_owned);

@@ -120,7 +120,7 @@ fn blockers_the_window_staged_changes_and_the_backup_all_come_before_the_first_i
         for (talos, kubernetes, reason) in [
             ("v1.13.8", None, "Downgrade"),
             ("v1.13.9", Some("v1.37.0"), "UnsupportedPair"),
-            ("v1.99.0", None, "UnknownVersion"),
+            ("v1.99.0", None, "MinorSkipped"),
             ("v1.14.1", None, "BackupRequired"),
         ] {
             world.edit_cluster(json!({"talos": {"version": talos}, "kubernetes": {"version": kubernetes}, "backup": null}));

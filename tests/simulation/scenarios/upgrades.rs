@@ -238,7 +238,7 @@ fn unsupported_kubernetes_version_does_not_block_a_talos_patch_release() {
                 world.machine("cp-1").system().version == "v1.14.2"
             })
             .await;
-        world.up_to_date("UnknownVersion").await;
+        world.up_to_date("MinorSkipped").await;
     });
 }
 

@@ -10,6 +10,14 @@ use super::safety::component_version;
 use crate::api::resources::{LEASE, MACHINE, NODE, PATCH};
 use crate::api::{Stored, items, text};
 
+/// Whether the target of a pin has the name or the labels of `machine`.
+fn selects(target: &Value, machine: &Stored) -> bool {
+    let has = |(key, value): (&String, &Value)| machine["metadata"]["labels"][key] == *value;
+    let labels = target["selector"]["matchLabels"].as_object();
+    items(&target["machines"]).contains(&machine.name().into())
+        || labels.is_some_and(|labels| labels.iter().all(has))
+}
+
 impl World {
     /// The first piece of work that is not done, if there is one.
     pub fn unfinished(&self) -> Option<String> {
@@ -46,10 +54,16 @@ impl World {
             Role::ControlPlane => &["kubelet", "kube-apiserver", "kube-controller-manager"],
             Role::Worker => &["kubelet"],
         };
+        let pin = items(&spec["talos"]["pins"])
+            .iter()
+            .find(|pin| machine.role == Role::Worker && selects(&pin["target"], object));
+        let minor = |version: &str| version.split('.').nth(1).unwrap().parse::<u32>().unwrap();
         let is_behind = |target: &str| {
-            components
-                .iter()
-                .any(|c| component_version(machine, c).as_deref() != Some(target))
+            // Talos 1.13 supports Kubernetes up to 1.36.
+            pin.is_none_or(|pin| minor(target) <= minor(text(&pin["version"])) + 23)
+                && components
+                    .iter()
+                    .any(|c| component_version(machine, c).as_deref() != Some(target))
         };
         let cause = if object.is_deleted() {
             format!("a removal is {}", object.reason("Removal"))
@@ -72,7 +86,7 @@ impl World {
         } else if self.object(NODE, &machine.host_name()).unwrap()["spec"]["unschedulable"] == true
         {
             "a Node is cordoned".to_owned()
-        } else if spec["talos"]["version"]
+        } else if pin.unwrap_or(&spec["talos"])["version"]
             .as_str()
             .is_some_and(|target| machine.system().version != target)
         {

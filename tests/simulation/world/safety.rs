@@ -215,8 +215,8 @@ impl World {
         let (method, name) = (call.method.as_str(), &call.node);
         let is_once = matches!(method, "Reboot" | "Shutdown" | "Reset" | "Upgrade");
         let leaves = matches!(method, "EtcdLeaveCluster" | "EtcdRemoveMemberByID");
-        let applies = method == "ApplyConfiguration" && call.request["dry_run"] != true;
-        let prepares = matches!(method, "Pull" | "EtcdForfeitLeadership");
+        let applies = method == "ApplyConfiguration";
+        let prepares = matches!(method, "Pull" | "EtcdForfeitLeadership" | "DryRun");
         if (is_once || leaves || applies || prepares) && self.is_observing() {
             self.violate(Invariant::NoCallWhileObserving, method);
         }
@@ -365,8 +365,7 @@ impl World {
         // A request justifies one reboot of its own, and a reboot for another cause does not use it up.
         machine.boot_slots()[0] != machine.system()
             || environment(&machine.config()) != environment(&booted)
-            || read_by_containerd(&machine.config(), machine)
-                != read_by_containerd(&booted, machine)
+            || read_at_start(&machine.config(), machine) != read_at_start(&booted, machine)
             || !monitor.modules[&machine.now().boot_id].is_subset(&modules(&machine.config()))
             || !self.is_healthy(machine)
             || requests.any(|operation| {
@@ -495,12 +494,13 @@ fn environment(config: &str) -> Vec<&str> {
         .collect()
 }
 
-/// The documents that containerd reads only when it starts.
-fn read_by_containerd(config: &str, machine: &Node) -> Vec<Value> {
+/// The documents that containerd reads only when it starts, and a future one that may be like them.
+fn read_at_start(config: &str, machine: &Node) -> Vec<Value> {
     let is_before_1_14 = machine.system().version.as_str() < "v1.14";
     let mut all = ichor_fake_talos::documents(config).to_vec();
     all.retain(|document| {
         document["kind"] == "TrustedRootsConfig"
+            || document["kind"] == "FutureConfig"
             || (document["kind"] == "RegistryAuthConfig" && is_before_1_14)
     });
     all

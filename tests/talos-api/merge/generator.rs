@@ -50,7 +50,7 @@ impl Generator {
 
     /// A document that sets `focus` and some fields around it.
     pub fn document(&mut self, focus: &[&'static str]) -> Value {
-        let (kind, ty) = (focus[0], schema::newest().child(focus[0]));
+        let (kind, ty) = (focus[0], schema::newest_tested().child(focus[0]));
         let mut document = self.value(ty, &[kind], focus);
         if kind != LEGACY {
             (document["apiVersion"], document["kind"]) = (LEGACY.into(), kind.into());

@@ -88,7 +88,7 @@ impl Changes {
     pub fn new(seed: u64, generated: &str) -> Self {
         let mut generator = Generator::new(seed, 0.1);
         let is_usable = |patch: &String| read(patch).is_ok_and(|(_, refused)| refused.is_empty());
-        let (fields, excluded): (Vec<_>, Vec<_>) = leaves(schema::newest(), &[])
+        let (fields, excluded): (Vec<_>, Vec<_>) = leaves(schema::newest_tested(), &[])
             .into_iter()
             .partition(|path| !path.iter().any(|key| OF_THE_BASE.contains(key)));
         generator.excluded = excluded;

@@ -99,8 +99,13 @@ prepare() {
     ;;
   cross) for platform in arm64 windows macos; do tests/real/platforms/build.sh $platform; done ;;
   talos) make lab-lint ;;
-  cluster | cilium | checkout)
-    make lab-release
+  cluster | cilium | checkout | debug-image)
+    if [ "$1" = debug-image ]; then
+      deploy/image.sh debug "$(go env GOARCH)"
+      make lab-release CLUSTER_IMAGE=target/image/debug.tar
+    else
+      make lab-release
+    fi
     [ "$1" != checkout ] || make install CARGO_INSTALL_ROOT=target/lab
     [ "$1" != cilium ] || provide ICHOR_CILIUM tests/support/go/build-cilium.sh
     # shellcheck source=tests/support/go/cluster-env.sh

@@ -1,7 +1,5 @@
 //! Admission rules for upgrade targets. An installer runs as root, so choosing one is privileged.
 
-use ichor_admission::cluster::unused_consent;
-use ichor_api::names::ALLOW_UNTESTED;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
 
@@ -30,19 +28,6 @@ pub(super) async fn cluster(
                 .await?,
         );
     }
-    let consent = new.annotation(ALLOW_UNTESTED);
-    if consent.is_some() && consent != old.and_then(|old| old.annotation(ALLOW_UNTESTED)) {
-        if !request.exempt {
-            let change =
-                &format!("Ichor cannot check an untested version, so setting {ALLOW_UNTESTED}");
-            admitted.crossing = Some(
-                judge
-                    .require_override(request, UPGRADE_GATE, change)
-                    .await?,
-            );
-        }
-        admitted.warnings.extend(unused_consent(&new));
-    }
     // Only a warning: a refusal would fail the sync of the whole commit, which may contain the fix.
     if old.is_some_and(|old| {
         Component::ALL
@@ -52,7 +37,7 @@ pub(super) async fn cluster(
         let machines = judge.reader.machines_of(&request.namespace, request.name());
         if let Ok(Ok(machines)) = tokio::time::timeout(judge.limits.lookup / 2, machines).await {
             let plan = ichor_upgrade::plan(&new, machines.iter());
-            if let Some(blocker) = plan.blockers.first()
+            if let Some(blocker) = plan.blockers.first().or(plan.blocked_workers.first())
                 && !is_rolling_back(judge, request).await
             {
                 admitted
@@ -78,7 +63,7 @@ async fn is_rolling_back(judge: &Judge, request: &Request) -> bool {
         .any(|o| (o.spec.rollback.is_some() || o.undoes().is_some()) && !o.phase().is_over())
 }
 
-/// Labels that choose an installer require the permission to set that installer. This includes the
+/// Labels that choose an installer or a pin require the permission to set that entry. This includes the
 /// labels of a new TalosMachine, which may adopt a running machine.
 pub(super) async fn labels(
     judge: &Judge,
@@ -97,7 +82,21 @@ pub(super) async fn labels(
         .reader
         .get::<TalosCluster>(&request.namespace, name)
         .await?;
-    if cluster.is_none_or(|cluster| cluster.installer_for(&before) == cluster.installer_for(new))
+    let Some(cluster) = cluster else {
+        return Ok(());
+    };
+    if cluster.pinned_version(&before) != cluster.pinned_version(new)
+        && !judge.may(request, "update", "talosclusters", name).await?
+    {
+        return Err(Refusal::rule(
+            SELECTED,
+            format!(
+                "these labels change which entry of spec.talos.pins applies to TalosMachine {}, so they require permission to update TalosCluster {name}",
+                request.name()
+            ),
+        ));
+    }
+    if cluster.installer_for(&before) == cluster.installer_for(new)
         || judge
             .may_override_object(request, "talosclusters", name)
             .await?

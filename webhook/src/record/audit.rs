@@ -62,13 +62,6 @@ fn on_cluster(request: &Request) -> Option<Vec<Action>> {
     let new: TalosCluster = request.wanted().ok()?;
     let old: Option<TalosCluster> = request.stored().ok();
     let mut actions: Vec<_> = storage_waivers(request).collect();
-    let untested = request.newly_set(names::ALLOW_UNTESTED);
-    actions.extend(untested.map(|version| {
-        (
-            AuditAction::VersionSet,
-            format!("untested Talos {version} permitted"),
-        )
-    }));
     if sets_destination(old.as_ref(), &new) {
         let location = new.backup_location()?;
         actions.push((AuditAction::BackupDestinationSet, location));
@@ -113,6 +106,9 @@ fn on_cluster(request: &Request) -> Option<Vec<Action>> {
             let detail = format!("{component} {}", version.unwrap_or("unmanaged"));
             actions.push((AuditAction::VersionSet, detail));
         }
+    }
+    if new.spec.talos.pins != old.spec.talos.pins {
+        actions.push((AuditAction::VersionSet, new.describe_pins()));
     }
     Some(actions)
 }

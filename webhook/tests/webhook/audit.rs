@@ -112,6 +112,10 @@ async fn weakening_backups_and_setting_versions_are_recorded_outside_git() {
             json!({"talos": {"version": "v1.14.2"}}),
             "VersionSet eve Talos v1.14.2",
         ),
+        (
+            json!({"talos": {"pins": [{"target": {"machines": ["w-1"]}, "version": "v1.13.9"}]}}),
+            "VersionSet eve Talos pins: v1.13.9 for w-1",
+        ),
     ] {
         let new = patched(old.clone(), json!({"spec": spec}));
         assert_eq!(

@@ -138,28 +138,23 @@ async fn resuming_upgrades_does_not_go_through_git() {
 }
 
 #[tokio::test]
-async fn permitting_an_untested_version_requires_git_or_override() {
-    let (api, without) = (FakeApi::demo(), cluster("demo"));
-    let with = |version| annotated(without.clone(), &[("allow-untested", version)]);
-    let (new, outdated) = (with("v1.15"), with("v1.14"));
-    for old in [None, Some(&without), Some(&outdated)] {
-        let refused = api.ask(&write("talosclusters", EVE, old, &new)).await;
-        assert_refused(EVE, &refused, 403, &["[rule: upgrade-gate]"]);
-        for user in [OTTO, ARGOCD] {
+async fn labels_that_choose_a_pin_require_permission_to_update_the_cluster() {
+    let api = FakeApi::demo();
+    let pin =
+        json!({"target": {"selector": {"matchLabels": {"gpu": "yes"}}}, "version": "v1.13.9"});
+    api.change_cluster(|stored| stored["spec"]["talos"]["pins"] = json!([pin]));
+    let plain = worker("w-9", 99);
+    let gpu = labelled(plain.clone(), &[("gpu", "yes")]);
+    let rule = json!({"apiGroups": ["ichor.maesh.dev"], "verbs": ["update"], "resources": ["talosclusters"]});
+    (*api).grant("editor", rule);
+    for (old, new) in [(None, &gpu), (Some(&plain), &gpu), (Some(&gpu), &plain)] {
+        let refused = api.ask(&write("talosmachines", EVE, old, new)).await;
+        assert_refused(EVE, &refused, 403, &["spec.talos.pins"]);
+        for user in ["editor", ARGOCD] {
             assert_allowed(
                 user,
-                &api.ask(&write("talosclusters", user, old, &new)).await,
+                &api.ask(&write("talosmachines", user, old, new)).await,
             );
         }
     }
-    assert_allowed(
-        "removal",
-        &api.ask(&write("talosclusters", EVE, Some(&new), &without))
-            .await,
-    );
-    assert_warns(
-        &api.ask(&write("talosclusters", OTTO, Some(&without), &outdated))
-            .await,
-        &["only v1.15"],
-    );
 }

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosConfigPatch};
 use ichor_machine_config::patch_text::PatchError;
-use ichor_machine_config::{Entries, ParsedPatch, dormancy, entries, secrets};
+use ichor_machine_config::{Consent, Entries, ParsedPatch, dormancy, entries, secrets};
 use sha2::{Digest as _, Sha256};
 
 use crate::runtime::context::Context;
@@ -14,8 +14,8 @@ use crate::runtime::context::Context;
 /// The results of the last run.
 #[derive(Default)]
 pub(crate) struct Parser {
-    /// By the digest of the text, and by whether it came from a Secret.
-    parsed: HashMap<(Vec<u8>, bool), Result<Entries, PatchError>>,
+    /// By the digest of the text, by whether it came from a Secret, and by the consent in the spec.
+    parsed: HashMap<(Vec<u8>, bool, Consent), Result<Entries, PatchError>>,
     /// The ignored paths of each patch that sets component images, by its UID.
     images: HashMap<Option<String>, Vec<String>>,
     /// The version of each patch's Secret, by the patch's UID.
@@ -77,7 +77,8 @@ impl Parser {
             (text(ctx, patch).await?, patch.spec.patch_from.is_some());
         self.has_new_text |= version != known.secret_version(patch);
         self.versions.insert(patch.metadata.uid.clone(), version);
-        let id = (Sha256::digest(&text).to_vec(), is_secret);
+        let consent = Consent::of(&patch.spec);
+        let id = (Sha256::digest(&text).to_vec(), is_secret, consent.clone());
         let parsed = if let Some(parsed) = known.parsed.get(&id) {
             parsed.clone()
         } else {
@@ -85,7 +86,10 @@ impl Parser {
             let ctx = ctx.clone();
             let task = ichor_clock::blocking::spawn(move || {
                 let key = ctx.key.get().filter(|_| is_secret);
-                key.map_or_else(|| entries(&text), |key| secrets(&text, key))
+                key.map_or_else(
+                    || entries(&text, &consent),
+                    |key| secrets(&text, &consent, key),
+                )
             });
             task.await.unwrap_or(Err(PatchError::Internal))
         };

@@ -291,7 +291,9 @@ fn progress(
             None => said.patch.metadata.name.as_ref() == Some(&change.patch),
         })
         .partition(|change| change.reason == HeldReason::NeedsFile);
-    if let Some(change) = others.first() {
+    if let Some(change) =
+        (others.iter()).min_by_key(|change| change.reason == HeldReason::AwaitsCanary)
+    {
         return Some(held(machine, change, held_reason(change)));
     }
     // The file is often in the same patch, and then its state is the cause to report.

@@ -44,14 +44,15 @@ pub async fn check(
     if let Ok(addresses) = addresses {
         status.holds_virtual_ip = !addresses.is_empty();
         // The configuration is read only until the handover is known to be supported.
-        status.can_move_virtual_ip =
-            match status.can_move_virtual_ip {
-                _ if addresses.is_empty() => None,
-                Some(true) => Some(true),
-                _ => talos.configuration().await.ok().map(|text| {
-                    virtual_ip::trial(&answer.version.tag, &text, &addresses).is_some()
-                }),
-            };
+        status.can_move_virtual_ip = match status.can_move_virtual_ip {
+            _ if addresses.is_empty() => None,
+            Some(true) => Some(true),
+            _ => talos
+                .configuration()
+                .await
+                .ok()
+                .map(|text| virtual_ip::trial(&text, &addresses).is_some()),
+        };
     }
     status.terminates_watches = settings.has_flag("shutdown-watch-termination-grace-period");
     let cause = match result {

@@ -8,6 +8,7 @@ use ichor_api::config_record::{HeldChange, HeldReason};
 use ichor_api::machine::{BootChange, ConfigurationEntry, EntryState, TalosMachineStatus};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_machine_config::boot::{self, Hold};
+use ichor_machine_config::network::registries;
 use ichor_machine_config::{Entry, Trial, title};
 use ichor_rules::deletion::list;
 use kube::ResourceExt as _;
@@ -119,7 +120,12 @@ pub(super) fn verdict(
     // After the reboots, because automatic reboots select machines by their reason.
     // With no reboot pending, the file that a change needs is usually held itself.
     let held = machine.held_changes().iter();
-    if let Some(change) = held.min_by_key(|change| change.reason == HeldReason::NeedsFile) {
+    if let Some(change) = held.min_by_key(|change| {
+        matches!(
+            change.reason,
+            HeldReason::NeedsFile | HeldReason::AwaitsCanary
+        )
+    }) {
         return (held_reason(change), change.message.clone());
     }
     if let Some(message) = awaiting_boot(machine, |_| true) {
@@ -141,8 +147,17 @@ pub(super) fn verdict(
 pub fn awaiting_boot(machine: &TalosMachine, select: impl Fn(&String) -> bool) -> Option<String> {
     let titles: Vec<_> = ichor_rollout::stored::awaiting_boot(machine).collect();
     titles.iter().any(select).then(|| {
+        let mut entries = machine
+            .awaiting_boot()
+            .into_iter()
+            .flat_map(|all| &all.entries);
+        let effect = if entries.all(|entry| registries::is_part(&entry.map)) {
+            "the image pulls of pods use it"
+        } else {
+            "Ichor does not know the setting, which may take effect"
+        };
         format!(
-            "the change to {} is applied, but the image pulls of pods use it only after a reboot",
+            "the change to {} is applied, but {effect} only after a reboot",
             list(&titles)
         )
     })
@@ -152,6 +167,7 @@ pub fn held_reason(change: &HeldChange) -> Reason {
     match change.reason {
         HeldReason::NeedsUpgrade => Reason::NeedsUpgrade,
         HeldReason::NeedsFile => Reason::NeedsFile,
+        HeldReason::AwaitsCanary => Reason::RebootPending,
         _ => Reason::Refused,
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, IntentStep};
-use ichor_api::machine::{ConfigurationEntry, EntryState, Intent, TalosMachineStatus};
+use ichor_api::machine::{Intent, TalosMachineStatus};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_lock::Permit;
 use ichor_talos::{CallError, TalosClient};
@@ -19,7 +19,7 @@ use crate::error::PassError;
 use crate::join_config::prepare::Prepared;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
-use crate::runtime::seal::redact;
+use crate::runtime::seal::redact_all;
 use crate::status::Conditions;
 
 pub(super) struct FirstConfiguration;
@@ -106,14 +106,6 @@ pub(super) async fn confirm(
     now.snapshot.lock_held = true;
     let is_same = now.snapshot.found == before.snapshot.found && next(&now.snapshot) == step;
     Ok((now, is_same))
-}
-
-/// Every value is new to this machine, so Talos may also quote one that is recorded as applied.
-fn redact_all(error: CallError, mut entries: Vec<ConfigurationEntry>) -> CallError {
-    for entry in &mut entries {
-        entry.state = EntryState::Sending;
-    }
-    redact(error, &entries)
 }
 
 #[cfg(test)]

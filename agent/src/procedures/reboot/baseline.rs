@@ -1,7 +1,7 @@
 //! Describes a reboot in the machine's `status.recovery`.
 
 use ichor_api::recovery::Recovery;
-use ichor_api::upgrade::Component;
+use ichor_api::upgrade::{Component, UpgradeRequest};
 use ichor_k8s::DirectReader;
 use ichor_machine_config::network::registries::{RegistryChange, can_set_proxy, has_proxy};
 use ichor_machine_config::{on_record, title};
@@ -41,7 +41,9 @@ pub(super) async fn read(
     }
     if machine.pending_installation().is_some() {
         let planned = operation.planned_for().map(|(_, id)| id.to_owned());
-        step.talos_target = planned.or_else(|| Some(cluster.target_id(Component::Talos)));
+        let id = planned.unwrap_or_else(|| cluster.target_id(Component::Talos));
+        let to = operation.upgrade_request().and_then(UpgradeRequest::to);
+        step.talos_target = Some(cluster.release_id(&id, to));
     }
     let node = observed.kubernetes.as_ref().zip(observed.node.as_ref());
     let mut record = baseline(ctx, machine, node.filter(|_| is_ready), step).await?;

@@ -19,7 +19,10 @@ use kube::ResourceExt as _;
 use super::{Stop, Upgrade};
 use crate::engine::Blocked;
 use crate::probe::components::{self, Images};
+use crate::probe::dry_run::{self, Verdict};
 use crate::procedures::kubernetes::{Inspection, connect, pull};
+use crate::runtime::seal::redact;
+use crate::status::events;
 
 use crate::upgrade::kubernetes::bootstrap::Admin;
 use ichor_api::reason::Reason;
@@ -92,19 +95,39 @@ impl Upgrade<'_> {
     }
 
     async fn inspect(&self, machine: &TalosMachine) -> Result<(String, Images), Blocked> {
-        let checked = Box::pin(Inspection::read(self.ctx, self.cluster, machine))
-            .await
-            .and_then(|found| {
-                found.check(&self.version, self.operation.is_automatic())?;
-                components::upgraded(
-                    &found.configuration,
-                    &found.images,
-                    &Component::ALL,
-                    &self.version,
-                )?;
-                Ok((machine.name_any(), found.images))
-            });
-        checked.map_err(|why| Self::on_machine(machine, why))
+        let checked = async {
+            let found = Box::pin(Inspection::read(self.ctx, self.cluster, machine)).await?;
+            found.check(&self.version, self.operation.is_automatic())?;
+            let (old, all) = (&found.configuration, &Component::ALL);
+            if let Some(new) = components::upgraded(old, &found.images, all, &self.version)? {
+                self.try_out(machine, &found, &new).await?;
+            }
+            Ok((machine.name_any(), found.images))
+        };
+        checked.await.map_err(|why| Self::on_machine(machine, why))
+    }
+
+    /// Asks the machine's Talos whether it accepts the `new` configuration.
+    async fn try_out(
+        &self,
+        machine: &TalosMachine,
+        found: &Inspection,
+        new: &str,
+    ) -> Result<(), Blocked> {
+        match dry_run::send(&found.talos, new).await {
+            Verdict::Accepted => Ok(()),
+            Verdict::Rejected(error) => Err(Blocked::check(format!(
+                "Talos rejects the images of Kubernetes {} in a dry run: {}",
+                self.version,
+                printable(&redact(error, &[]).to_string())
+            ))),
+            Verdict::NotChecked => {
+                let note = "Not checked: whether Talos accepts the new images, because the dry run got no result";
+                let name = machine.name_any();
+                events::rollout_warning(self.ctx, &self.operation, &name, "NotChecked", note).await;
+                Ok(())
+            }
+        }
     }
 
     async fn pull(&self, machine: &TalosMachine, images: &Images) -> Result<(), Blocked> {

@@ -6,13 +6,14 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{PROGRESSING, RolloutReason, UpgradeReason as Reason};
 use ichor_api::migration::HOLD_CAUSE;
 use ichor_api::operation::OperationPhase;
-use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome, UpgradeStatus};
+use ichor_api::pin::without_pins;
+use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome, UpgradeRequest, UpgradeStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rollout::stored::is_slow_start;
 use ichor_rules::availability::is_off;
 use ichor_rules::deletion::list;
 use ichor_text::count;
-use ichor_upgrade::{Hop, Plan, predecessor, running};
+use ichor_upgrade::{Hop, Plan, Version, predecessor, running};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
@@ -41,7 +42,7 @@ impl Facts<'_> {
         [status.talos_version, status.kubernetes_version] = Component::ALL.map(|component| {
             let lowest = self
                 .members()
-                .filter(|m| !is_off(m))
+                .filter(|m| !is_off(m) && self.cluster.pinned_version(m).is_none())
                 .filter_map(|m| running::version(m, component))
                 .min();
             lowest.map(|version| version.to_string())
@@ -50,6 +51,7 @@ impl Facts<'_> {
         self.hold_for_reverts(&mut status);
         self.hold_for_vanished(&mut status);
         if let Some(hold) = &mut status.hold {
+            self.narrow(hold);
             let held = Component::ALL.into_iter().filter(|c| is_held(hold, *c));
             (hold.targets, hold.planned) = held
                 .map(|c| (self.cluster.target_id(c), self.planned(hold, c)))
@@ -76,8 +78,45 @@ impl Facts<'_> {
         self.machines.iter().filter(|m| may_be_member(m))
     }
 
+    fn is_pinned(&self, name: &String) -> bool {
+        let mut named = self
+            .members()
+            .filter(|m| m.metadata.name.as_ref() == Some(name));
+        named.any(|m| self.cluster.pinned_version(m).is_some())
+    }
+
+    /// If the held work concerns only pinned workers, holds only these. The cluster's next version
+    /// then neither waits for them, nor installs their pin again.
+    fn narrow(&self, hold: &mut UpgradeHold) {
+        if !hold.machines.is_empty() || is_held(hold, Component::Kubernetes) {
+            return;
+        }
+        let plan = ichor_upgrade::plan(self.cluster, self.machines);
+        let hops = plan
+            .hops
+            .iter()
+            .filter(|hop| hop.component == Component::Talos);
+        let names: BTreeSet<_> = hops
+            .flat_map(|hop| &hop.machines)
+            .map(|m| &m.name)
+            .collect();
+        if !names.is_empty() && names.iter().all(|name| self.is_pinned(name)) {
+            (hold.machines, hold.continues) = (names.into_iter().cloned().collect(), true);
+        }
+    }
+
     /// The hold without the components whose target has changed, unless the hold has ended.
     fn remaining(&self, mut hold: UpgradeHold) -> Option<UpgradeHold> {
+        let id = self.cluster.target_id(Component::Talos);
+        let has_new_pins =
+            |held: &&mut String| **held != id && without_pins(held) == without_pins(&id);
+        // A pin for one skipped worker says nothing about the others.
+        if hold.machines.iter().any(|name| !self.is_pinned(name))
+            && let Some(held) = hold.targets.iter_mut().find(has_new_pins)
+        {
+            held.clone_from(&id);
+            hold.machines.retain(|name| !self.is_pinned(name));
+        }
         let held = hold.targets.len();
         for component in Component::ALL {
             if !hold.targets.contains(&self.cluster.target_id(component))
@@ -102,43 +141,32 @@ impl Facts<'_> {
 
     /// A digest of the component's version, and of the next image of each held machine.
     fn planned(&self, hold: &UpgradeHold, component: Component) -> String {
-        let plan = ichor_upgrade::plan(self.cluster, self.machines);
-        let hop = plan.hops.iter().find(|hop| hop.component == component);
+        let is_held = |name: &String| hold.machines.is_empty() || hold.machines.contains(name);
+        let mut cluster = self.cluster.clone();
+        // Pinning one worker must not restart a stopped upgrade of all machines.
+        cluster
+            .spec
+            .talos
+            .pins
+            .retain(|_| !hold.machines.is_empty());
+        let plan = ichor_upgrade::plan(&cluster, self.machines);
+        let mut hops = plan.hops.iter().filter(|hop| hop.component == component);
+        let hop = hops.find(|hop| hop.machines.iter().any(|m| is_held(&m.name)));
         let next = hop.iter().flat_map(|hop| {
             let machines = hop.machines.iter();
             machines.map(|m| (&m.name, &m.image, hop.to.to_string()))
         });
-        let held: BTreeSet<_> = next
-            .filter(|(name, ..)| hold.machines.is_empty() || hold.machines.contains(name))
-            .collect();
-        let planned = serde_json::json!([self.cluster.target_version(component), held]);
+        let held: BTreeSet<_> = next.filter(|(name, ..)| is_held(name)).collect();
+        let is_for_pins = component == Component::Talos
+            && !hold.machines.is_empty()
+            && hold.machines.iter().all(|name| self.is_pinned(name));
+        let version = cluster.target_version(component).filter(|_| !is_for_pins);
+        let planned = serde_json::json!([version, held]);
         format!(
             "{}-{:.16x}",
             component.key(),
             Sha256::digest(planned.to_string())
         )
-    }
-
-    /// The plan for the other machines, if a hold is only about skipped workers whose versions allow that.
-    fn without_skipped(&self, hold: &UpgradeHold) -> Option<Plan> {
-        let (skipped, others): (Vec<_>, Vec<_>) = self
-            .members()
-            .partition(|m| hold.machines.contains(&m.name_any()));
-        let plan = ichor_upgrade::plan(self.cluster, others);
-        let hop = plan
-            .hops
-            .first()
-            .filter(|hop| hop.component == Component::Kubernetes)?;
-        let may_stay_behind = |m: &&TalosMachine| {
-            let kubelet = running::version(m, Component::Kubernetes);
-            !m.is_control_plane()
-                && kubelet.is_some_and(|v| ichor_upgrade::is_within_skew(&v, &hop.to))
-        };
-        (hold.continues
-            && !skipped.is_empty()
-            && skipped.iter().all(may_stay_behind)
-            && plan.blockers.is_empty())
-        .then_some(plan)
     }
 
     /// Covers what no operation records: `talosctl rollback`, the boot menu and a late fallback.
@@ -148,7 +176,15 @@ impl Facts<'_> {
             .filter(|m| running::has_reverted(m))
             .map(TalosMachine::name_any)
             .collect();
-        if reverted.iter().any(|name| !status.reverted.contains(name)) {
+        let is_on_pin = |m: &TalosMachine| {
+            let pin = self.cluster.pinned_version(m);
+            pin.is_some_and(|pin| pin.parse().ok() == running::talos(m).ok())
+        };
+        let is_new = |name: &String| reverted.contains(name) && !status.reverted.contains(name);
+        if self
+            .members()
+            .any(|m| is_new(&m.name_any()) && !is_on_pin(m))
+        {
             let message = format!("{} returned to an older Talos version", list(&reverted));
             upgrade::hold(
                 status,
@@ -198,7 +234,7 @@ impl Facts<'_> {
             .as_ref()
             .filter(|_| self.cluster.restore_hold().is_none());
         let partial = hold
-            .and_then(|hold| self.without_skipped(hold))
+            .and_then(|hold| ichor_upgrade::without_skipped(self.cluster, self.machines, hold))
             .filter(|_| self.failed().is_none());
         if plan.is_up_to_date() {
             check.status.hold = None;
@@ -251,9 +287,18 @@ impl Facts<'_> {
     /// An operation for the current target that has failed. It blocks the upgrade until it is deleted.
     fn failed(&self) -> Option<&TalosOperation> {
         self.operations.iter().find(|o| {
-            let is_current = o
-                .planned_for()
-                .is_some_and(|(component, id)| id == self.cluster.target_id(component));
+            let to = o.upgrade_request().and_then(UpgradeRequest::to);
+            let is_current = o.planned_for().is_some_and(|(component, id)| {
+                let current = self.cluster.target_id(component);
+                let is_shared = to.is_some_and(|to| {
+                    let version = self
+                        .cluster
+                        .target_version(component)
+                        .map(str::parse::<Version>);
+                    version == Some(to.parse())
+                });
+                id == current || (is_shared && without_pins(id) == without_pins(&current))
+            });
             o.phase() == OperationPhase::Failed && is_current && !o.is_being_deleted()
         })
     }

@@ -1,37 +1,51 @@
 //! Advice for an upgrade that is blocked or held.
 
+use ichor_api::TalosMachine;
 use ichor_api::conditions::{IMAGE_CHANGED, UpgradeReason as Reason};
 use ichor_api::upgrade::Component;
 use ichor_text::abridged;
+use ichor_text::shell::Command;
 use ichor_upgrade::undo::Subject;
 use ichor_upgrade::{Version, needs_install, running};
 
 use super::{AUTOMATIC, Advice, Advisor, ichor};
 use crate::objects::name_of;
 
+const REPAIR: &str = "Remove the skipped machines, or repair them and then upgrade them";
+
+/// The command that keeps `machine` on the Talos version that it runs, if it is a worker.
+pub fn pin(machine: &TalosMachine) -> Option<Command> {
+    let version = machine
+        .talos_version()
+        .filter(|_| !machine.is_control_plane())?;
+    let upgrade = ichor("upgrade", &machine.spec.cluster_ref.name).flag("--talos", version);
+    Some(upgrade.flag("--machine", name_of(&machine.metadata)))
+}
+
 impl Advisor<'_> {
+    /// Advice for a worker that a Talos upgrade has skipped.
+    fn pin_skipped(&self) -> Option<Advice> {
+        let cluster = self.group.cluster?;
+        let skipped = cluster.upgrade_hold()?.machines.iter();
+        let machine = skipped
+            .filter_map(|name| self.group.machine(name))
+            .find(|m| {
+                let target = cluster.talos_target(m).and_then(|v| v.parse().ok());
+                running::talos(m).ok() < target
+            })?;
+        Some(self.run(
+            "To keep the worker on its Talos version, pin it:",
+            pin(machine)?,
+        ))
+    }
+
     pub(super) fn upgrade(&self, reason: Reason) -> Advice {
         let text = match reason {
             _ if !reason.needs_action() => return Advice::note(AUTOMATIC),
-            Reason::UnknownVersion
-                if self
-                    .group
-                    .cluster
-                    .is_some_and(|c| c.upgrade_hold().is_some()) =>
-            {
-                "To start the upgrade"
+            Reason::MachineSkipped if let Some(pin) = self.pin_skipped() => {
+                return self.resume_upgrades(REPAIR).or([pin]);
             }
-            Reason::UnknownVersion
-                if let Some(consent) = self
-                    .group
-                    .cluster
-                    .and_then(|c| ichor_upgrade::untested::consent(c, &self.group.machines)) =>
-            {
-                return self.run("Upgrade Ichor, or permit the untested version. Set this annotation in Git, or with the role ichor-admin:", consent);
-            }
-            Reason::MachineSkipped => {
-                "Remove the skipped machines, or repair them and then upgrade them"
-            }
+            Reason::MachineSkipped => REPAIR,
             Reason::RolledBack => return self.rolled_back(),
             Reason::Downgrade if let Some(advice) = self.lower_spec() => return advice,
             Reason::UpgradeCanceled | Reason::ExplicitUpgrade => {
@@ -54,13 +68,10 @@ impl Advisor<'_> {
 
     /// Advice for a target that is held because a machine has left it.
     fn rolled_back(&self) -> Advice {
-        let target = self
-            .group
-            .cluster
-            .map(|c| (c, c.target_version(Component::Talos)));
         let outside = self.group.machines.iter().filter(|m| {
-            let lacks_target = target.is_some_and(|(cluster, version)| {
-                let version = version
+            let lacks_target = self.group.cluster.is_some_and(|cluster| {
+                let version = cluster
+                    .talos_target(m)
                     .or(m.talos_version())
                     .and_then(|v| v.parse::<Version>().ok());
                 version.is_some_and(|version| needs_install(cluster, m, &version))

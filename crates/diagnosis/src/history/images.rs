@@ -45,12 +45,7 @@ fn reached(group: &Group<'_>) -> Option<TalosTarget> {
     let (cluster, mut target) = (group.cluster?, TalosTarget::default());
     target.version = cluster.target_version(Component::Talos).map(str::to_owned);
     target.installers = cluster.installers().to_vec();
-    let wanted = target
-        .version
-        .as_deref()
-        .map(str::parse::<Version>)
-        .transpose()
-        .ok()?;
+    target.pins.clone_from(&cluster.spec.talos.pins);
     let skipped = cluster
         .upgrade_hold()
         .map_or(&[][..], |hold| &hold.machines);
@@ -58,8 +53,11 @@ fn reached(group: &Group<'_>) -> Option<TalosTarget> {
         is_member(m) && !is_off(m) && skipped.iter().all(|own| own != name_of(&m.metadata))
     });
     let lacking = members.filter_map(|m| {
-        let own = running::talos(m).ok()?;
-        Some(needs_install(cluster, m, wanted.as_ref().unwrap_or(&own)))
+        let running = running::talos(m).ok()?;
+        let wanted = cluster
+            .talos_target(m)
+            .and_then(|v| v.parse::<Version>().ok());
+        Some(needs_install(cluster, m, &wanted.unwrap_or(running)))
     });
     (!lacking.max()?).then_some(target)
 }

@@ -159,15 +159,19 @@ impl<'g> Log<'_, 'g> {
     /// The user who set the target of an automatic upgrade. A sync from Git leaves no such record.
     fn version_setter(&self, operation: &TalosOperation) -> Option<&'g str> {
         let (cluster, (component, id)) = self.group.cluster.zip(operation.planned_for())?;
-        let target = cluster
-            .target_version(component)
-            .filter(|_| id == cluster.target_id(component))?;
-        let audit = self.group.status()?.audit.iter();
+        let status = self.group.status();
+        let audit = status
+            .filter(|_| id == cluster.target_id(component))?
+            .audit
+            .iter();
         let sets = audit.filter(|own| {
             own.action == AuditAction::VersionSet && own.detail.starts_with(&component.to_string())
         });
         let last = sets.max_by_key(|own| &own.time)?;
-        last.detail.ends_with(target).then_some(&last.user)
+        let target = cluster.target_version(component).unwrap_or("unmanaged");
+        let is_current = last.detail == format!("{component} {target}")
+            || last.detail == cluster.describe_pins();
+        is_current.then_some(&last.user)
     }
 
     /// The cluster's own records outlive an operation, and know whether it was superseded.

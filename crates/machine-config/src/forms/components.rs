@@ -7,7 +7,7 @@ use crate::Wanted;
 use crate::config::Config;
 use crate::entry::{Entry, is_within};
 use crate::record::codec::{self, ABSENT, Layer};
-use crate::schema::LEGACY;
+use crate::schema::{LEGACY, is_hidden};
 
 /// The two places in which a machine can keep the settings and the image of a component.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl Component {
 
     /// The component that `entry` configures.
     pub fn of(entry: &Entry) -> Option<Self> {
-        let mut all = Self::ALL.into_iter();
+        let mut all = Self::ALL.into_iter().filter(|_| !is_hidden(&entry.map));
         all.find(|own| entry.map == own.kind || is_within(&entry.map, own.section))
     }
 

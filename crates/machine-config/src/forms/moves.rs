@@ -66,12 +66,6 @@ impl Rule {
     }
 }
 
-/// Whether `spec.allow` accepts `name` as the path of a lost setting.
-pub(crate) fn is_setting(name: &str) -> bool {
-    let mut paths = RULES.iter().flat_map(Rule::scope);
-    paths.any(|path| is_within(name, path))
-}
-
 /// The documents without which the API server of `config` cannot start.
 fn missing_documents(config: &Config) -> Vec<&'static str> {
     let kinds: BTreeSet<_> = config.documents().into_iter().map(|d| d.map).collect();

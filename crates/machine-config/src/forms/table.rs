@@ -1,4 +1,5 @@
-//! The forms that Talos rejects together. `make talos-api` compares this table with Talos' library.
+//! The forms that Talos rejects together. `make talos-api` compares this table with Talos' library,
+//! except for the etcd documents of Talos 1.15.
 
 use crate::risk::{covers, is_before_1_14};
 
@@ -32,7 +33,7 @@ impl Rule {
     }
 }
 
-pub const RULES: [Rule; 32] = [
+pub const RULES: [Rule; 34] = [
     rule("UnattendedInstallConfig", "machine.install", ""),
     rule("KubeletConfig", "machine.kubelet", ""),
     rule("KubeCredentialProviderConfig", "machine.kubelet", ""),
@@ -84,6 +85,8 @@ pub const RULES: [Rule; 32] = [
         "cluster.scheduler machine.controlPlane.scheduler",
         "",
     ),
+    rule("EtcdMemberConfig", "cluster.etcd", ""),
+    rule("EtcdCAConfig", "cluster.etcd", ""),
     rule("KubeAPIServerCAConfig", "cluster.ca", ""),
     rule("KubeAggregatorCAConfig", "cluster.aggregatorCA", ""),
     rule("KubeServiceAccountConfig", "cluster.serviceAccount", ""),

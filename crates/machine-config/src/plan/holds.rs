@@ -65,6 +65,14 @@ pub(super) enum Held {
     )]
     NeedsFile,
     #[error(
+        "{0} has received a setting that Ichor does not know, and must first be healthy after a reboot"
+    )]
+    AwaitsCanary(String),
+    #[error(
+        "the patches {0} and {1} both set it, and Ichor cannot merge a setting that it does not know. Set it in only one patch for each machine"
+    )]
+    TwoOwners(String, String),
+    #[error(
         "its record must be encrypted, but the key is unavailable. Check the Secret ichor-records in the agent's namespace"
     )]
     NoKey,
@@ -124,6 +132,7 @@ impl Held {
             Self::NeedsWipe(..) | Self::PartitionRemains(..) => HeldReason::NeedsWipe,
             Self::NeedsUpgrade(_) => HeldReason::NeedsUpgrade,
             Self::NeedsFile => HeldReason::NeedsFile,
+            Self::AwaitsCanary(_) => HeldReason::AwaitsCanary,
             Self::NoKey | Self::Lost => HeldReason::KeyUnavailable,
             Self::SameMove(_, reason) => *reason,
             _ => HeldReason::Unsupported,
@@ -151,6 +160,8 @@ pub(super) fn check(
     if let Some(version) = own
         .target
         .get()
+        // A patch release of Talos can add a field, which the machine may get back.
+        .filter(|target| own.target != own.original || entry.ty().knows(target))
         .and_then(needs)
         .filter(|_| own.actual.get().and_then(needs).is_none())
     {
@@ -253,6 +264,9 @@ pub(super) fn check(
         own.target == own.original && planner.recorded.get(entry).is_some_and(|old| old.is_open());
     if !is_repair && planner.awaits_file(entry) {
         return Err(Held::NeedsFile);
+    }
+    if crate::unknown::differ(entry, own.actual.get(), own.target.get()) {
+        super::unknown::check(planner, entry)?;
     }
     Ok(())
 }

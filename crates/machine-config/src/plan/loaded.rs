@@ -1,4 +1,5 @@
-//! Tracks the registry settings that Talos applies at once, and that containerd reads only when it starts.
+//! Tracks the settings that Talos applies at once, and that may be read only at a boot: unknown ones,
+//! and those of registries, which containerd reads only when it starts.
 
 use ichor_api::config_record::LoadedValue;
 use serde_json::{Value, json};
@@ -8,22 +9,23 @@ use super::Context;
 use crate::Entry;
 use crate::config::Config;
 
-/// The parts of `value` that containerd reads only when it starts, each with its host.
+/// The parts of `value` that may be read only at a boot, each with its host or name.
 pub(super) fn read_at_start<'v>(
     entry: &Entry,
     value: Option<&'v Value>,
-) -> Vec<(&'v str, &'v Value)> {
+) -> Vec<(String, &'v Value)> {
     if entry.is_document() {
-        return Vec::from_iter(value.map(|document| ("", document)));
+        return Vec::from_iter(value.map(|document| (String::new(), document)));
     }
     let hosts = value.and_then(|value| value["config"].as_object());
     let hosts = hosts.into_iter().flatten();
     hosts
-        .filter_map(|(host, settings)| Some((host.as_str(), settings.get("auth")?)))
+        .filter_map(|(host, settings)| Some((host.clone(), settings.get("auth")?)))
+        .chain(crate::unknown::within(entry, value))
         .collect()
 }
 
-/// What containerd reads of `entry` if it starts with `config`.
+/// What the machine reads of `entry` if it boots with `config`.
 pub(super) fn of(context: &Context<'_>, config: &Config, entry: &Entry) -> LoadedValue {
     let value = config.get(entry);
     let digest = match &read_at_start(entry, value.as_ref())[..] {

@@ -39,6 +39,8 @@ pub(super) struct Ownership<'s> {
     is_created: bool,
     /// The recorded value, if it has been applied.
     applied: Option<String>,
+    /// Other merge rules by which an earlier release may have applied that value.
+    earlier_rules: Option<Rules>,
 }
 
 impl<'s> Ownership<'s> {
@@ -54,7 +56,13 @@ impl<'s> Ownership<'s> {
                 old.before.is_none() && old.adopted_by.is_empty()
             });
         let applied = old.filter(|old| old.state == EntryState::Applied);
+        let earlier_rules = if applied.is_some_and(|old| !old.unknown.is_empty()) {
+            Some(Rules::Unknown)
+        } else {
+            (slot.entry.map.starts_with("machine.network")).then_some(Rules::EqualSelectors)
+        };
         let mut this = Self {
+            earlier_rules,
             image: image(slot, &actual, is_created, config),
             is_created,
             applied: applied.map(|old| old.value.clone()),
@@ -120,23 +128,21 @@ impl<'s> Ownership<'s> {
         {
             return Ok(self.actual.clone());
         }
-        if merged != self.actual && self.has_merged_selectors(value) {
+        if merged != self.actual && self.has_earlier_result(value) {
             return Ok(self.actual.clone());
         }
         Ok(self.completed(merged, value))
     }
 
-    /// Whether 2a6af6d has applied `value` by its own rules. The machine keeps that result until
-    /// the patches change.
-    fn has_merged_selectors(&self, value: Option<&str>) -> bool {
-        let earlier = Slot {
-            rules: Rules::EqualSelectors,
-            ..self.slot
+    /// Whether an earlier release has applied `value` by other rules. The machine keeps that result
+    /// until the patches change.
+    fn has_earlier_result(&self, value: Option<&str>) -> bool {
+        let Some(rules) = self.earlier_rules else {
+            return false;
         };
-        self.slot.entry.map.starts_with("machine.network")
-            && value.is_some()
+        value.is_some()
             && value == self.applied.as_deref()
-            && earlier
+            && Slot { rules, ..self.slot }
                 .merged(&self.original, value)
                 .is_ok_and(|merged| merged == self.actual)
     }

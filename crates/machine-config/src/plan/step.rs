@@ -12,7 +12,7 @@ use super::holds::{self, Held};
 use super::loaded::read_at_start;
 use super::node::{self, NodeChanges};
 use super::ownership::Ownership;
-use super::{files, left_behind};
+use super::{files, left_behind, unknown};
 use crate::config::Config;
 use crate::data::volume_id;
 use crate::network::mtu;
@@ -134,6 +134,9 @@ impl<'p> Planner<'p> {
             Some((value, patch)) => applied(entry, value, patch),
             None => applied(entry, old.map_or("", |old| &old.value), ""),
         };
+        new.unknown = unknown::names(self.store.context, &new);
+        new.canary = wanted.is_some()
+            && old.is_some_and(|old| unknown::is_unproven(self.store.context.machine, old));
         let mut step = Step {
             is_missing: old.is_some_and(|old| old.is_open() || old.state == TakenBack)
                 && !own.has_arrived,
@@ -201,9 +204,15 @@ impl<'p> Planner<'p> {
             if mtu::is_part(&entry.map) {
                 step.original = own.original.get().cloned();
             }
-            let risk = risk::of_paths(&paths, self.store.context.talos_version);
-            step.awaits_boot = risk.awaits_boot
-                && read_at_start(entry, own.actual.get()) != read_at_start(entry, own.target.get());
+            let (actual, target) = (own.actual.get(), own.target.get());
+            let is_unknown = crate::unknown::differ(entry, actual, target);
+            if is_unknown {
+                new.canary = unknown::needs_proof(self, &new);
+            }
+            let risk =
+                risk::of_paths(&paths, self.store.context.talos_version).with_unknown(is_unknown);
+            step.awaits_boot =
+                risk.awaits_boot && read_at_start(entry, actual) != read_at_start(entry, target);
             let needs_boot = risk.class == Class::Reboot
                 || self.reloads_module(&own, old)
                 || (own.target.value.is_some()
@@ -265,13 +274,19 @@ impl<'p> Planner<'p> {
         waiting.contains(entry)
     }
 
-    /// The common case, decided without decoding anything: a string that the machine has as recorded.
+    /// The record of an entry that stays as it is. The common case needs no decoding: a string that the
+    /// machine has as recorded.
     fn unchanged(
         &self,
         entry: &Entry,
         old: &ConfigurationEntry,
         (value, patch): &(String, String),
     ) -> Option<ConfigurationEntry> {
+        if (&old.value, &old.patch) == (value, patch)
+            && unknown::is_learned(self.store.context, old)
+        {
+            return Some(old.clone());
+        }
         let adopts = self.adopts && self.store.adopts(patch);
         let is_unchanged = matches!(old.state, Applied | Sending)
             && (&old.value, &old.patch) == (value, patch)

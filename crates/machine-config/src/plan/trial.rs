@@ -44,6 +44,7 @@ pub(super) fn conclude(
             }
             let effect =
                 risk::of_paths(&slot.differing(&runs, &boots), store.context.talos_version)
+                    .with_unknown(crate::unknown::differ(&entry, runs.get(), boots.get()))
                     .class
                     .effect();
             own.state = EntryState::Sending;

@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use serde_json::{Map, Value, json};
 
-use super::codec::KeyError;
+use super::codec::{self, KeyError};
 use super::slot::{Content, DELETED_PATCH, Slot, Store};
 use super::{applied, is_secret};
 use crate::config::{self, Config};
+use crate::entry::moved_into;
 use crate::{Entry, Wanted, boot};
 
 pub(crate) fn regroup<'r>(
@@ -22,6 +23,10 @@ pub(crate) fn regroup<'r>(
     config: &Config,
 ) -> Result<Cow<'r, [ConfigurationEntry]>, KeyError> {
     let mut record = Cow::Borrowed(recorded);
+    for whole in recorded.iter().filter(|whole| !whole.unknown.is_empty()) {
+        let moved = moved_parts(store, whole, recorded, config)?;
+        record.to_mut().extend(moved);
+    }
     let must_split = |own: &ConfigurationEntry| {
         own.key.is_empty() && {
             let entry = Entry::of(own);
@@ -79,6 +84,40 @@ pub(crate) fn regroup<'r>(
             .extend(derive(store, entry, &parts, values.map(Some))?);
     }
     Ok(record)
+}
+
+/// The records of the moved settings in a document that an earlier release recorded as an unknown one.
+fn moved_parts(
+    store: &Store<'_>,
+    whole: &ConfigurationEntry,
+    recorded: &[ConfigurationEntry],
+    config: &Config,
+) -> Result<Vec<ConfigurationEntry>, KeyError> {
+    let document = Entry::of(whole);
+    let read = |text: &str| {
+        codec::open(text, store.context.seal).map(|text| codec::decode(&document, &text))
+    };
+    let mut pending = Vec::new();
+    for (field, entry) in moved_into(&whole.map) {
+        let former = whole.before.as_deref().map_or(Ok(Value::Null), read)?;
+        for layer in codec::layers(&whole.value, &whole.patch) {
+            let value = read(&layer.value)?.get(field).cloned();
+            pending.extend(value.map(|value| (entry.clone(), former[field].clone(), value)));
+        }
+    }
+    let mut parts: Vec<ConfigurationEntry> = Vec::new();
+    while let Some((entry, former, value)) = pending.pop() {
+        if let Some(fields) = value.as_object().filter(|_| entry.is_container()) {
+            let fields = fields.iter();
+            pending.extend(fields.map(|(k, v)| (entry.child(k), former[k].clone(), v.clone())));
+        } else if !(recorded.iter().chain(&parts)).any(|other| Entry::of(other) == entry) {
+            let actual = store.slot(&entry, None).read(config).value;
+            let former = Some(former).filter(|value| !value.is_null());
+            let values = [former, actual.clone(), actual];
+            parts.extend(derive(store, &entry, std::slice::from_ref(whole), values)?);
+        }
+    }
+    Ok(parts)
 }
 
 /// The former, the last working and the current value of an entry.

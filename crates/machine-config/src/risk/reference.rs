@@ -115,7 +115,7 @@ fn page() -> Result<String, std::fmt::Error> {
         flagged("replace"),
         flagged("keys")
     )?;
-    out += "\n## Settings with two forms\n\n| Field | Since Talos 1.14 |\n|---|---|\n";
+    out += "\n## Settings with two forms\n\n| Field | Document |\n|---|---|\n";
     for (path, kind, field) in MOVED {
         writeln!(out, "| `{path}` | `{kind}.{field}` |")?;
     }

@@ -34,6 +34,15 @@ pub const READ_AT_START: Risk = Risk {
     )
 };
 
+/// A kind or field that only a newer Talos can have.
+pub const UNKNOWN: Risk = Risk {
+    awaits_boot: true,
+    ..restarts(
+        Unclassified,
+        "Ichor does not know this setting, so one machine of each role must reboot with it before the others get it",
+    )
+};
+
 /// Before Talos 1.14, containerd reads these registry credentials only when it starts.
 pub const CREDENTIALS: &str = "machine.registries.config RegistryAuthConfig";
 
@@ -138,7 +147,7 @@ pub const RISKS: [(Risk, &str); 17] = [
     ),
     (
         AT_BOOT,
-        "persist machine.disks machine.env machine.features machine.files cluster.etcd EnvironmentConfig \
+        "persist machine.disks machine.env machine.features machine.files cluster.etcd EnvironmentConfig EtcdMemberConfig \
         SecurityProfileConfig VolumeConfig.mount",
     ),
     (

@@ -74,7 +74,7 @@ fn each_example_has_its_effect_and_is_undone() {
     for (name, effect, map, key, pointer, expected) in cases {
         let (text, mut machine) = example(name);
         let original = machine.text.clone();
-        let preview = entries(&text)
+        let preview = entries(&text, &crate::Consent::default())
             .unwrap()
             .preview(MachineRole::ControlPlane, Some(machine.version))
             .remove(0);

@@ -55,7 +55,7 @@ pub fn allowing(mut said: ParsedPatch, path: &str) -> ParsedPatch {
 
 pub fn from_secret(name: &str, text: &str) -> ParsedPatch {
     ParsedPatch {
-        entries: Ok(secrets(text, &KEY).unwrap()),
+        entries: Ok(secrets(text, &crate::Consent::default(), &KEY).unwrap()),
         ..inline(name, "machine: {}")
     }
 }

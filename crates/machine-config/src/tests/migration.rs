@@ -205,7 +205,7 @@ fn values_that_an_earlier_release_misread_change_only_when_the_patch_is_edited()
         let patch = |generation| {
             let mut parsed = applied_earlier(&text, generation);
             if is_secret && parsed.patch.inactive().is_none() {
-                parsed.entries = secrets(&text, &KEY);
+                parsed.entries = secrets(&text, &crate::Consent::default(), &KEY);
             }
             [parsed]
         };

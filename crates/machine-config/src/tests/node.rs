@@ -120,7 +120,7 @@ fn changes_that_the_previous_release_held_wait_for_a_new_spec() {
             let mut patch = inline("p", text);
             patch.patch.metadata.generation = Some(generation);
             if !is_readable {
-                patch.entries = crate::entries("machine: [");
+                patch.entries = crate::entries("machine: [", &crate::Consent::default());
             }
             machine.object.status.get_or_insert_default().held_changes = machine.held.clone();
             machine.apply(&[patch]);

@@ -27,7 +27,11 @@ fn refusals_name_every_path_and_no_value() {
         .into_iter()
         .chain(documents.iter().map(String::as_str));
     let mut messages: Vec<_> = texts
-        .map(|text| entries(text).unwrap_err().to_string())
+        .map(|text| {
+            entries(text, &crate::Consent::default())
+                .unwrap_err()
+                .to_string()
+        })
         .collect();
     let image = allowing(
         inline("p", "cluster: {proxy: {image: hunter2}}"),
@@ -55,7 +59,11 @@ fn documents_keep_their_order_and_form() {
         .concat()
         + &document("SysctlConfig", "params: {a: b}");
     assert_equivalent(
-        &patch(&entries(&text).unwrap(), MachineRole::ControlPlane).unwrap(),
+        &patch(
+            &entries(&text, &crate::Consent::default()).unwrap(),
+            MachineRole::ControlPlane,
+        )
+        .unwrap(),
         &text,
     );
     let mut machine = Machine::new("machine: {}");

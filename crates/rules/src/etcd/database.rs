@@ -2,6 +2,9 @@
 
 use ichor_api::cluster::EtcdDatabase;
 
+/// The kind of the document that replaces `cluster.etcd` since Talos 1.15.
+pub const MEMBER_KIND: &str = "EtcdMemberConfig";
+
 /// etcd's default quota in bytes. Talos does not change it.
 const DEFAULT_QUOTA: i64 = 2 << 30;
 /// The percentage of the quota at which [`Fullness::High`] starts.
@@ -23,6 +26,16 @@ pub enum Quota {
 impl Quota {
     /// The etcd argument that sets the quota.
     pub const ARGUMENT: &str = "quota-backend-bytes";
+
+    /// The Talos patch that sets the quota to `bytes`, in the form that the machine configuration has.
+    pub fn patch(bytes: i64, has_etcd_document: bool) -> serde_json::Value {
+        let arguments = serde_json::json!({Self::ARGUMENT: bytes.to_string()});
+        if has_etcd_document {
+            serde_json::json!({"apiVersion": "v1alpha1", "kind": MEMBER_KIND, "extraArgs": arguments})
+        } else {
+            serde_json::json!({"cluster": {"etcd": {"extraArgs": arguments}}})
+        }
+    }
 
     /// The quota for a value of [`Self::ARGUMENT`].
     pub fn from_argument(value: Option<&str>) -> Self {

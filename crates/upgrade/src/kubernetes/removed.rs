@@ -95,7 +95,31 @@ const RELEASES: &[Release] = &[
         api_versions: "scheduling.k8s.io/v1alpha2",
         resources: "scheduling.k8s.io/v1alpha2/podgroups scheduling.k8s.io/v1alpha2/workloads",
     },
+    // Only the feature gates of this version are known.
+    Release {
+        minor: 38,
+        feature_gates: "AggregatedDiscoveryRemoveBetaType AllowOverwriteTerminationGracePeriodSeconds \
+            CRDValidationRatcheting CustomResourceFieldSelectors DisableAllocatorDualWrite \
+            DynamicResourceAllocation ExecProbeTimeout InPlacePodVerticalScaling JobManagedBy KubeletTracing \
+            MatchLabelKeysInPodAffinity MultiCIDRServiceAllocator NFTablesProxyMode NodeSwap \
+            PodGroupPreemptionPolicy PodSchedulingReadiness PreferSameTrafficDistribution \
+            RecoverVolumeExpansionFailure RecursiveReadOnlyMounts RelaxedEnvironmentVariableValidation \
+            SeparateTaintEvictionController ServiceAccountTokenJTI ServiceAccountTokenNodeBinding \
+            ServiceAccountTokenNodeBindingValidation ServiceAccountTokenPodNodeInfo SupplementalGroupsPolicy \
+            SystemdWatchdog WinDSR WinOverlay WindowsHostNetwork",
+        flags: &[],
+        admission_plugins: "",
+        api_versions: "",
+        resources: "",
+    },
 ];
+
+/// Whether the table has the feature gates that `version` removes or locks.
+pub fn knows_gates(version: &Version) -> bool {
+    RELEASES
+        .iter()
+        .any(|release| release.minor >= version.minor().1)
+}
 
 fn crossed(from: &Version, to: &Version) -> impl Iterator<Item = &'static Release> {
     RELEASES
@@ -206,8 +230,8 @@ mod tests {
 
     #[test]
     fn the_table_covers_the_newest_supported_kubernetes() {
-        let talos = crate::compatibility::releases().last().unwrap();
-        assert_eq!(RELEASES.last().unwrap().minor, talos.kubernetes.1.1);
+        let newest = crate::compatibility::newest_tested(ichor_api::upgrade::Component::Kubernetes);
+        assert!(RELEASES.iter().any(|release| release.minor == newest.1));
         assert!(
             RELEASES
                 .iter()

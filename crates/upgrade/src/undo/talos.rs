@@ -34,8 +34,19 @@ fn has_previous(machine: &TalosMachine, version: &Version) -> bool {
     previous.is_some_and(|image| Installer::parse(image).installs(version))
 }
 
+/// The version that the machine ran before its last upgrade.
+pub(super) fn previous_version(machine: &TalosMachine) -> Option<Version> {
+    Installer::parse(upgrade_of(machine)?.previous_image.as_ref()?).version
+}
+
+/// Whether a rollback is still installing, or its installer has failed. An undo repeats such a rollback.
+pub(super) fn is_returning(machine: &TalosMachine) -> bool {
+    let last = machine.installation();
+    last.is_some_and(|last| last.rollback && last.state != Booted)
+}
+
 /// The higher of the machine's version and that of its next boot.
-fn newest(machine: &TalosMachine) -> Option<Version> {
+pub(super) fn newest(machine: &TalosMachine) -> Option<Version> {
     let next = unbooted(machine).and_then(|own| Installer::parse(&own.image).version);
     running::talos(machine).ok().max(next)
 }
@@ -59,8 +70,9 @@ impl<'a> Facts<'a> {
             let Some(version) = target else {
                 return Ok(Part::default());
             };
-            let is_outside =
-                |m: &TalosMachine| !is_by_ichor(m) && newest(m).as_ref() > Some(&version);
+            let is_outside = |m: &TalosMachine| {
+                !self.is_pinned(m) && !is_by_ichor(m) && newest(m).as_ref() > Some(&version)
+            };
             let mut part = self.returning(&version, None, |m| is_outside(m).then_some(Ok(())))?;
             part.has_reached_machines = part.returns.is_some();
             return Ok(part);
@@ -79,7 +91,7 @@ impl<'a> Facts<'a> {
             .members
             .iter()
             .filter(|m| is_reached(m))
-            .filter_map(|m| Installer::parse(upgrade_of(m)?.previous_image.as_ref()?).version);
+            .filter_map(|m| previous_version(m));
         // No machine goes below the version that it ran, although a late one may have been older.
         let returned = self.undo_of(first).and_then(|undo| parse(undo.to.as_ref()));
         let from = returned.or(previous.max()).or(parse(first.from.as_ref()));
@@ -90,7 +102,9 @@ impl<'a> Facts<'a> {
             return Err(Refusal::IsReturn);
         }
         let reverted = target.clone().filter(|target| *target < to);
-        let all = self.later(&attempts).into_iter();
+        let mut unpinned = self.members.clone();
+        unpinned.retain(|m| !self.is_pinned(m));
+        let all = self.later(&attempts, &unpinned).into_iter();
         let (extending, replacing): (Vec<_>, Vec<_>) =
             all.partition(|own| self.extends(own, first));
         let later = replacing.first();
@@ -125,17 +139,14 @@ impl<'a> Facts<'a> {
         };
         let mut part = self.returning(&version, Some(&first.name), |m| {
             let is_ahead = newest(m).as_ref() > Some(&version);
-            // A rollback that is still installing, or whose installer failed, is repeated.
-            let is_returning = m
-                .installation()
-                .is_some_and(|own| own.rollback && own.state != Booted);
             match () {
+                () if self.is_pinned(m) && first.from != first.to => None,
                 () if is_reached(m) => Some(Ok(())),
-                () if is_catch_up || !has_reached_machines => None,
+                () if is_catch_up || !has_reached_machines || self.is_pinned(m) => None,
                 () if extending.iter().any(|own| runs(m, own)) && has_previous(m, &version) => {
                     Some(Ok(()))
                 }
-                () if is_returning || (is_ahead && (is_by_ichor(m) || has_joined(m))) => {
+                () if is_returning(m) || (is_ahead && (is_by_ichor(m) || has_joined(m))) => {
                     Some(Ok(()))
                 }
                 () if is_ahead => Some(Err(StayCause::NotByIchor)),
@@ -145,8 +156,7 @@ impl<'a> Facts<'a> {
                 () => is_rolled_back(m).then_some(Err(StayCause::NoPreviousImage)),
             }
         })?;
-        let outside = self
-            .members
+        let outside = unpinned
             .iter()
             .find(|m| !is_by_ichor(m) && newest(m).as_ref() > Some(&to));
         if let Some(machine) = outside.filter(|_| {
@@ -195,7 +205,7 @@ impl<'a> Facts<'a> {
     }
 
     /// The last rollback that `undo` has requested for `change`.
-    fn undo_of(&self, change: &ChangeRecord) -> Option<&'a ChangeRecord> {
+    pub(super) fn undo_of(&self, change: &ChangeRecord) -> Option<&'a ChangeRecord> {
         self.changes.iter().rfind(|own| {
             own.type_ == ChangeType::Rollback
                 && own.undoes.as_ref() == Some(&change.name)
@@ -203,15 +213,19 @@ impl<'a> Facts<'a> {
         })
     }
 
-    /// The upgrades after `attempts` that some machine runs, newest first.
-    fn later(&self, attempts: &[&'a ChangeRecord]) -> Vec<&'a ChangeRecord> {
+    /// The upgrades after `attempts` that one of `machines` runs, newest first.
+    pub(super) fn later(
+        &self,
+        attempts: &[&'a ChangeRecord],
+        machines: &[&TalosMachine],
+    ) -> Vec<&'a ChangeRecord> {
         let last = attempts.last().map(|own| &own.id);
         let later = self
             .upgrades(Talos)
             .rev()
             .take_while(|own| Some(&own.id) != last);
         later
-            .filter(|own| self.members.iter().any(|m| runs(m, own)))
+            .filter(|upgrade| machines.iter().any(|m| runs(m, upgrade)))
             .collect()
     }
 
@@ -259,7 +273,7 @@ impl<'a> Facts<'a> {
     }
 
     /// The rollback to `version` of the machines for which `select` returns `Ok`.
-    fn returning(
+    pub(super) fn returning(
         &self,
         version: &Version,
         undoes: Option<&str>,

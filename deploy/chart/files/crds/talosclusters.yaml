@@ -515,6 +515,107 @@ spec:
                     required:
                     - name
                     type: object
+                  pins:
+                    description: >-
+                      Talos versions that selected workers run instead of `version`, whether older or
+                      newer. The first matching entry applies. A pin never downgrades a machine.
+                    items:
+                      description: The Talos version of a set of workers.
+                      properties:
+                        target:
+                          description: >-
+                            The workers that run this version. A selected control plane keeps the cluster's
+                            version.
+                          properties:
+                            machines:
+                              description: Selects TalosMachines in the same namespace by name.
+                              items:
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              maxItems: 256
+                              minItems: 1
+                              type: array
+                              x-kubernetes-list-type: set
+                            role:
+                              description: Selects all machines with this role.
+                              enum:
+                              - controlplane
+                              - worker
+                              type: string
+                            selector:
+                              description: >-
+                                Selects TalosMachines by their labels, not by those of their Nodes. All
+                                requirements must match.
+                              properties:
+                                matchExpressions:
+                                  description: Label requirements that must all match.
+                                  items:
+                                    description: One requirement on a machine's labels.
+                                    properties:
+                                      key:
+                                        description: The label key.
+                                        maxLength: 317
+                                        minLength: 1
+                                        pattern: ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
+                                        type: string
+                                      operator:
+                                        description: How the label is compared with `values`.
+                                        enum:
+                                        - In
+                                        - NotIn
+                                        - Exists
+                                        - DoesNotExist
+                                        type: string
+                                      values:
+                                        description: The values for `In` and `NotIn`. Must be empty for other operators.
+                                        items:
+                                          maxLength: 63
+                                          type: string
+                                        maxItems: 32
+                                        type: array
+                                    required:
+                                    - key
+                                    - operator
+                                    type: object
+                                    x-kubernetes-validations:
+                                    - message: >-
+                                        values must be set for In and NotIn, and must be empty for Exists and
+                                        DoesNotExist
+                                      rule: "self.operator in ['In', 'NotIn'] ? has(self.values) && size(self.values) > 0 : !has(self.values) || size(self.values) == 0"
+                                  maxItems: 32
+                                  type: array
+                                matchLabels:
+                                  additionalProperties:
+                                    maxLength: 63
+                                    type: string
+                                  description: Labels that must have exactly these values.
+                                  maxProperties: 32
+                                  type: object
+                              type: object
+                              x-kubernetes-validations:
+                              - message: "selector must not be empty: to select all machines of a role, use target.role"
+                                rule: >-
+                                  (has(self.matchLabels) && size(self.matchLabels) > 0) ||
+                                  (has(self.matchExpressions) && size(self.matchExpressions) > 0)
+                          type: object
+                          x-kubernetes-validations:
+                          - message: exactly one of role, machines and selector must be set
+                            rule: "[has(self.role), has(self.machines), has(self.selector)].filter(x, x).size() == 1"
+                        version:
+                          description: The Talos version, such as `v1.14.1`.
+                          maxLength: 64
+                          pattern: ^v?[1-9][0-9]{0,3}(\.(0|[1-9][0-9]{0,3})){2}(-[0-9A-Za-z][0-9A-Za-z.-]*)?$
+                          type: string
+                      required:
+                      - target
+                      - version
+                      type: object
+                      x-kubernetes-validations:
+                      - message: only workers can be pinned
+                        rule: "!has(self.target.role) || self.target.role == 'worker'"
+                    maxItems: 32
+                    type: array
                   version:
                     description: >-
                       The Talos version to upgrade to, such as `v1.14.1`. If omitted, Ichor does not
@@ -1802,7 +1903,7 @@ spec:
                     nullable: true
                     properties:
                       continues:
-                        description: Whether Kubernetes upgrades continue without the skipped workers.
+                        description: Whether the other machines are upgraded without the skipped workers.
                         type: boolean
                       machines:
                         description: The skipped machines. The hold also ends when all of them have been removed.
@@ -1837,7 +1938,7 @@ spec:
                     - token
                     type: object
                   kubernetesVersion:
-                    description: The lowest Kubernetes version that a machine runs.
+                    description: The lowest Kubernetes version that a machine without a pin runs.
                     nullable: true
                     type: string
                   operation:
@@ -1857,7 +1958,7 @@ spec:
                     nullable: true
                     type: integer
                   talosVersion:
-                    description: The lowest Talos version that a machine runs.
+                    description: The lowest Talos version that a machine without a pin runs.
                     nullable: true
                     type: string
                 type: object

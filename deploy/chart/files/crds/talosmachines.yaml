@@ -415,6 +415,11 @@ spec:
                         following boot.
                       nullable: true
                       type: string
+                    canary:
+                      description: >-
+                        Whether the machine is the first of its role with these unknown settings, and
+                        has yet to boot healthy with them.
+                      type: boolean
                     found:
                       description: >-
                         In the state `Conflict`, the value that was set outside Ichor. Absent if the
@@ -490,6 +495,13 @@ spec:
                       description: >-
                         The patches that began to set the entry after another patch had adopted it. If
                         they have `spec.adopt`, they replace that patch's values when it is deleted.
+                      items:
+                        type: string
+                      type: array
+                    unknown:
+                      description: >-
+                        The kinds and fields in the value that Ichor did not know. If a later release
+                        knows them, the machine keeps its value until the patch changes.
                       items:
                         type: string
                       type: array
@@ -705,11 +717,12 @@ spec:
                       description: The TalosConfigPatch that requests the change.
                       type: string
                     reason:
-                      description: "Why the change is held: `Guarded`, `NeedsUpgrade`, `NeedsFile`, `InUse`, `NeedsReinstall`, `NeedsWipe`, `KeyUnavailable` or `Unsupported`."
+                      description: "Why the change is held: `Guarded`, `NeedsUpgrade`, `NeedsFile`, `AwaitsCanary`, `InUse`, `NeedsReinstall`, `NeedsWipe`, `KeyUnavailable` or `Unsupported`."
                       enum:
                       - Guarded
                       - NeedsUpgrade
                       - NeedsFile
+                      - AwaitsCanary
                       - InUse
                       - NeedsReinstall
                       - NeedsWipe
@@ -894,6 +907,11 @@ spec:
                     description: The address of the Image Factory that built the running system.
                     nullable: true
                     type: string
+                  hasEtcdDocument:
+                    description: >-
+                      Whether the machine configures etcd with an `EtcdMemberConfig`, beside which
+                      Talos rejects `cluster.etcd`.
+                    type: boolean
                   ignoresSchematicKernelArgs:
                     description: >-
                       Whether the installer ignores a schematic's kernel arguments, because the
@@ -1500,7 +1518,9 @@ spec:
                 nullable: true
                 properties:
                   message:
-                    description: Why the check failed, and how to fix the cause.
+                    description: >-
+                      Why the check failed, and how to fix the cause. After a pass, what was not
+                      checked.
                     type: string
                   passed:
                     description: Whether a join configuration exists and fits the machine.

@@ -70,7 +70,9 @@ impl<'c> Fleet<'c> {
 
     fn upgrade(&self, record: &OverrideRecord) -> Option<String> {
         record.digests.iter().find(|field| {
-            field.path.ends_with("/version") || field.path.ends_with("/installers")
+            ["/version", "/installers", "/pins"]
+                .iter()
+                .any(|end| field.path.ends_with(end))
         })?;
         let plan = ichor_upgrade::plan(self.cluster, &self.machines);
         if let Some(blocker) = plan.blockers.first() {

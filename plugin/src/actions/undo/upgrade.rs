@@ -17,7 +17,7 @@ use super::select::{Chosen, previous};
 use super::{Done, Options, Scene};
 use crate::actions::rollback::{self, Ignored};
 use crate::actions::submit::Submission;
-use crate::actions::upgrade::change;
+use crate::actions::upgrade::{change, pins};
 use crate::actions::write::flow::Call;
 use crate::client::access;
 use crate::client::resources::{self, is_active_rollout, name_of};
@@ -63,6 +63,10 @@ pub async fn run(
         .installers
         .as_ref()
         .map(|_| installers(scene.cluster.installers()));
+    let base = base.or(spec
+        .pins
+        .as_ref()
+        .map(|_| pins(&scene.cluster.spec.talos.pins)));
     let mut call = Call {
         versions: &changes,
         base: base.as_ref(),
@@ -374,5 +378,6 @@ fn fields(spec: &SpecEdit) -> Vec<Change> {
         .map(|(component, version)| change((*component, version.to_string())));
     versions
         .chain(spec.installers.as_deref().map(installers))
+        .chain(spec.pins.as_deref().map(pins))
         .collect()
 }

@@ -1,12 +1,13 @@
 //! Validates the input of `update-patch`: either the patch text or a whole TalosConfigPatch.
 //!
-//! [`Content::read`] runs before any API request. [`Content::fits`] compares the input with the
+//! [`Content::read`] needs no API request. [`Content::fits`] compares the input with the
 //! stored object before the write.
 
 use std::collections::BTreeSet;
 
 use ichor_api::config_patch::PATCH_LIMIT;
 use ichor_api::names;
+use ichor_machine_config::Consent;
 use ichor_machine_config::patch_text::{self, PatchError};
 use ichor_text::printable;
 use serde_json::{Value, json};
@@ -76,7 +77,7 @@ impl Content {
     ///
     /// # Errors
     /// If the content is invalid. Messages never quote values, because a patch may hold secrets.
-    pub fn read(bytes: &[u8]) -> Result<Self, Wrong> {
+    pub fn read(bytes: &[u8], consent: &Consent) -> Result<Self, Wrong> {
         let text = ichor_text::decode(bytes).ok_or(Wrong::NotText)?;
         // YAML accepts both line endings, but only text with LF endings can be written as a
         // readable block scalar.
@@ -85,7 +86,7 @@ impl Content {
         let Some((line, object)) = documents.iter().find(|(_, value)| is_of_kubernetes(value))
         else {
             within_limit(&text)?;
-            ichor_machine_config::entries(&text)?;
+            ichor_machine_config::entries(&text, consent)?;
             return Ok(Self {
                 text,
                 object: None,
@@ -114,7 +115,7 @@ impl Content {
             ));
         };
         within_limit(patch)?;
-        ichor_machine_config::entries(patch).map_err(Wrong::InObject)?;
+        ichor_machine_config::entries(patch, consent).map_err(Wrong::InObject)?;
         Ok(Self {
             text: patch.to_owned(),
             object: Some(object.clone()),

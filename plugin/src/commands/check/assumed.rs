@@ -4,7 +4,7 @@
 use ichor_api::machine::{MachineIdentity, TalosMachineStatus};
 use ichor_api::upgrade::InstallerFacts;
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_upgrade::{FactoryRepository, Version, extensions, overlay};
+use ichor_upgrade::{FactoryRepository, Version, compatibility, extensions, overlay};
 
 use super::forecast::Cluster;
 
@@ -25,12 +25,30 @@ pub fn member(new: &TalosMachine, talos: Option<&Version>) -> TalosMachine {
     }
 }
 
-/// The same, with the Kubernetes version and the installer that the earlier revision gives it.
+/// The version to which the machine is pinned before the merge. A new machine joins with its pin.
+pub fn earlier_pin(
+    cluster: &Cluster<'_>,
+    (old, new): (Option<&TalosMachine>, &TalosMachine),
+) -> Option<Version> {
+    let (cluster, machine) = cluster.old.zip(old).unwrap_or((cluster.new, new));
+    cluster.pinned_version(machine)?.parse().ok()
+}
+
+/// Like [`member`], with the Kubernetes version and the installer that the earlier revision gives it.
 pub fn installed(
     cluster: &Cluster<'_>,
     (old, new): (Option<&TalosMachine>, &TalosMachine),
     [talos, kubernetes]: &[Version; 2],
 ) -> TalosMachine {
+    let pin = earlier_pin(cluster, (old, new));
+    let talos = pin.as_ref().unwrap_or(talos);
+    // A pinned worker keeps the last kubelet that its Talos supports.
+    let limit = pin
+        .as_ref()
+        .map(|pin| compatibility::kubernetes(pin.minor()).1);
+    let kept = limit.filter(|limit| *limit < kubernetes.minor());
+    let kept: Option<Version> = kept.and_then(|limit| format!("{limit}.0").parse().ok());
+    let kubernetes = kept.as_ref().unwrap_or(kubernetes);
     let wanted = cluster.new.installer_entry(new);
     let running = cluster
         .old

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ichor_api::cluster::DeletionPolicy;
-use ichor_api::names::{ALLOW_DELETE, ALLOW_UNTESTED, GROUP};
+use ichor_api::names::{ALLOW_DELETE, GROUP};
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
 use ichor_manifests::{Change, Key, Review, Severity};
 use ichor_rules::count::stable_count;
@@ -177,8 +177,9 @@ fn add_requests(forecast: &mut Forecast<'_>, change: &Change) {
         .into_iter()
         .flatten()
     {
-        let is_planned = [ALLOW_DELETE, ALLOW_UNTESTED].contains(&name.as_str());
-        if name.starts_with(GROUP) && !is_planned && old["metadata"]["annotations"][name] != *value
+        if name.starts_with(GROUP)
+            && name != ALLOW_DELETE
+            && old["metadata"]["annotations"][name] != *value
         {
             forecast.unknown(
                 key,

@@ -50,7 +50,14 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
     let members: Vec<_> = cluster
         .machines
         .iter()
-        .map(|(_, new)| assumed::member(new, talos.as_ref()))
+        .map(|both| {
+            assumed::member(
+                both.1,
+                assumed::earlier_pin(cluster, *both)
+                    .as_ref()
+                    .or(talos.as_ref()),
+            )
+        })
         .collect();
     // Machines with the same role and the same patches in both revisions have the same result.
     let mut classes = BTreeMap::<_, Vec<usize>>::new();

@@ -1,17 +1,17 @@
 //! Plans the upgrade from the versions and installers of the earlier revision.
 
-use ichor_api::conditions::UpgradeReason;
-use ichor_api::names::ALLOW_UNTESTED;
 use ichor_api::upgrade::Component;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine};
+use ichor_machine_config::{ParsedPatch, assumed_record, wanted};
 use ichor_manifests::Severity;
 use ichor_text::shell::Command;
-use ichor_upgrade::compatibility::{release, releases};
-use ichor_upgrade::{Hop, Version, extensions, untested};
+use ichor_upgrade::compatibility::{self, OLDEST_UPGRADABLE, newest_tested};
+use ichor_upgrade::{Hop, Version, check_pair, extensions};
 use serde_json::json;
 
 use super::assumed;
 use super::forecast::{Cluster, Forecast};
+use crate::plan::upgrade::untested;
 use crate::view::check::{Effect, Step};
 use crate::view::history::describe;
 
@@ -85,21 +85,17 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
             .is_none_or(|old| old.target_version(*own) != new.target_version(*own))
     });
     let mut reasons = Vec::new();
-    for blocker in &plan.blockers {
+    for blocker in plan.blockers.iter().chain(&plan.blocked_workers) {
         // Each further machine would repeat the message.
         if !reasons.contains(&blocker.reason) {
             reasons.push(blocker.reason);
-            let at = edited.map_or_else(|| "/spec/upgrades".to_owned(), field);
-            let mut message = format!("the upgrade is blocked: {blocker}");
-            if blocker.reason == UpgradeReason::UnknownVersion
-                && untested::consent(&target, &Vec::from_iter(&machines)).is_some()
-                && let Some(next) = untested::next()
-            {
-                message = format!(
-                    "{message} with the annotation {ALLOW_UNTESTED}: v{}",
-                    next.talos
-                );
-            }
+            let unedited = if new.spec.talos.pins.is_empty() {
+                "/spec/upgrades"
+            } else {
+                "/spec/talos/pins"
+            };
+            let at = edited.map_or_else(|| unedited.to_owned(), field);
+            let message = format!("the upgrade is blocked: {blocker}");
             forecast.find(Severity::Blocked, key, &at, message);
         }
     }
@@ -113,6 +109,16 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
             .as_deref()
             .filter(|_| hop.component == Component::Talos);
         forecast.step(key, step(hop, request));
+    }
+    let patches = cluster.patches(&forecast.review.after).into_iter();
+    let patches: Vec<_> = patches
+        .map(|(_, patch)| ParsedPatch::new(patch.clone()))
+        .collect();
+    let records = machines
+        .iter()
+        .flat_map(|m| assumed_record(&wanted(&patches, m)));
+    for subject in untested::unchecked(&plan, records) {
+        forecast.caveat(key, &subject);
     }
     let has_new_installers = cluster
         .old
@@ -152,17 +158,15 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
 fn complete([talos, kubernetes]: [Option<Version>; 2], new: &TalosCluster) -> Option<[Version; 2]> {
     let first = |minor| format!("v{minor}.0").parse().ok();
     let talos: Version = talos.or_else(|| {
-        let wanted = version(new, Component::Kubernetes);
-        let fitting = releases().iter().rfind(|own| {
-            wanted
-                .iter()
-                .all(|wanted| own.kubernetes.contains(wanted.minor()))
-        });
-        first(fitting.or(releases().last())?.talos)
+        let tested = newest_tested(Component::Talos);
+        let wanted = version(new, Component::Kubernetes).map(|wanted| wanted.minor());
+        let unsupported = wanted.filter(|wanted| check_pair(tested, *wanted).is_err());
+        first(unsupported.map_or(tested, |wanted| {
+            compatibility::talos_for(wanted).max(OLDEST_UPGRADABLE)
+        }))
     })?;
     let newest = version(new, Component::Talos).unwrap_or_else(|| talos.clone());
-    let kubernetes = kubernetes
-        .or_else(|| first(release(newest.minor()).or(releases().last())?.kubernetes.0))?;
+    let kubernetes = kubernetes.or_else(|| first(compatibility::kubernetes(newest.minor()).0))?;
     Some([talos, kubernetes])
 }
 
@@ -213,36 +217,23 @@ fn step(hop: &Hop, extensions: Option<&str>) -> Step {
     }
 }
 
-/// Without an earlier revision, the machines may already run versions that Ichor does not know.
+/// Without an earlier revision, the machines may already run an unsupported pair.
 fn warn_of_pair(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
-    let [talos, kubernetes] = Component::ALL.map(|component| version(cluster.new, component));
+    let versions = Component::ALL.map(|component| Some(version(cluster.new, component)?.minor()));
     let is_planned = forecast.predicts(cluster)
         && cluster
             .old
             .is_some_and(|old| version(old, Component::Kubernetes).is_some());
-    if let Some(kubernetes) = kubernetes.filter(|_| !is_planned).map(|own| own.minor()) {
-        let cause = match talos.and_then(|own| release(own.minor())) {
-            Some(talos) if !talos.kubernetes.contains(kubernetes) => {
-                format!(
-                    "Talos {} supports Kubernetes {}, not {kubernetes}",
-                    talos.talos, talos.kubernetes
-                )
-            }
-            None if !releases()
-                .iter()
-                .any(|own| own.kubernetes.contains(kubernetes)) =>
-            {
-                format!("Ichor has no compatibility data for Kubernetes {kubernetes}")
-            }
-            _ => return,
-        };
-        let message = format!("{cause}, so an upgrade to this version would be blocked");
-        forecast.find(
-            Severity::Warning,
-            cluster.key,
-            &field(Component::Kubernetes),
-            message,
+    if let [Some(talos), Some(kubernetes)] = versions
+        && let supported = compatibility::kubernetes(talos)
+        && !is_planned
+        && !supported.contains(kubernetes)
+    {
+        let message = format!(
+            "Talos {talos} supports Kubernetes {supported}, not {kubernetes}, so an upgrade to this version would be blocked"
         );
+        let at = field(Component::Kubernetes);
+        forecast.find(Severity::Warning, cluster.key, &at, message);
     }
 }
 

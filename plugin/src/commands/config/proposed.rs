@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use ichor_api::{MachineRole, TalosCluster, TalosConfigPatch};
-use ichor_machine_config::{ParsedPatch, preview_secret};
+use ichor_machine_config::{Consent, ParsedPatch, preview_secret};
 use ichor_text::{decode, printable};
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
@@ -146,7 +146,7 @@ impl Input {
             }
             patch.status = None;
             Ok(match self.secret(&patch) {
-                Some(text) => ParsedPatch { entries: preview_secret(text), patch },
+                Some(text) => ParsedPatch { entries: preview_secret(text, &Consent::of(&patch.spec)), patch },
                 None => ParsedPatch::new(patch),
             })
         });

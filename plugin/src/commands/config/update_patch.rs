@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use ichor_api::TalosConfigPatch;
+use ichor_machine_config::Consent;
 use ichor_machine_config::{ParsedPatch, wait_for_boot};
 use serde_json::Value;
 
@@ -119,7 +120,15 @@ impl Update<'_> {
                 "cannot update the TalosConfigPatch from {whence}: the input exceeds {READ_AT_MOST} bytes"
             )));
         }
-        let content = Content::read(&bytes).map_err(|wrong| wrong.refusal(&whence))?;
+        let content = match Content::read(&bytes, &Consent::default()) {
+            // The stored patch may allow a kind or field that Ichor does not know.
+            Err(wrong) if wrong.to_string().contains(": unknown ") => {
+                let stored = patch::get(self.session, &self.args.name).await?;
+                Content::read(&bytes, &Consent::of(&stored.spec))
+            }
+            content => content,
+        };
+        let content = content.map_err(|wrong| wrong.refusal(&whence))?;
         // If the content came from stdin, prompts cannot be answered.
         Ok(self.perform(&content, stdin, io).await?.code)
     }
@@ -247,7 +256,9 @@ impl Update<'_> {
         if edited == edit.shown {
             return Ok(Some(edit.cancelled("no changes made", draft, io)));
         }
-        let content = match Content::read(edited.as_bytes()).and_then(|content| {
+        let spec = serde_json::from_value(edit.object["spec"].clone());
+        let consent = spec.map(|spec| Consent::of(&spec)).unwrap_or_default();
+        let content = match Content::read(edited.as_bytes(), &consent).and_then(|content| {
             content.fits(&edit.object)?;
             Ok(content)
         }) {

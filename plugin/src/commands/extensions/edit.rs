@@ -51,8 +51,9 @@ pub struct ExtensionsArgs {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verb {
-    Add,
+pub(super) enum Verb<'a> {
+    /// With the extension that the new ones replace.
+    Add(Option<&'a str>),
     Remove,
 }
 
@@ -68,7 +69,7 @@ struct Group<'m> {
 
 pub(super) async fn run(
     session: &Session,
-    verb: Verb,
+    verb: Verb<'_>,
     args: &ExtensionsArgs,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
@@ -175,7 +176,7 @@ fn check_confirmable(args: &ExtensionsArgs, io: &Io<'_>) -> Result<(), Error> {
 
 /// A new installer ends a hold, which would also restart the upgrade that was canceled or rolled back.
 /// Only a removal can fix the schematic that was rolled back; an addition would install it again.
-fn check_hold(session: &Session, selection: &Selection, verb: Verb) -> Result<(), Error> {
+fn check_hold(session: &Session, selection: &Selection, verb: Verb<'_>) -> Result<(), Error> {
     let cluster = &selection.cluster;
     let target = cluster.target_id(Component::Talos);
     let Some(hold) = cluster
@@ -192,7 +193,9 @@ fn check_hold(session: &Session, selection: &Selection, verb: Verb) -> Result<()
         .filter(|hop| hop.component == Component::Talos)
         .any(|hop| {
             let mut held = hop.machines.iter().filter(|m| is_held(&m.name));
-            held.any(|m| verb == Verb::Add || m.from < hop.to || !selection.names.contains(&m.name))
+            held.any(|m| {
+                verb != Verb::Remove || m.from < hop.to || !selection.names.contains(&m.name)
+            })
         });
     if !restarts || !selection.names.iter().any(is_held) {
         return Ok(());
@@ -230,7 +233,7 @@ async fn check_permission(
 }
 
 /// The change for the description of a pull request.
-fn summary(verb: Verb, args: &ExtensionsArgs, groups: &[Group<'_>]) -> String {
+fn summary(verb: Verb<'_>, args: &ExtensionsArgs, groups: &[Group<'_>]) -> String {
     let changed = groups
         .iter()
         .filter(|group| group.is_changed())
@@ -239,7 +242,8 @@ fn summary(verb: Verb, args: &ExtensionsArgs, groups: &[Group<'_>]) -> String {
     let (extensions, names) = (args.names.join(", "), ichor_text::abridged(&machines, 10));
     match verb {
         _ if machines.is_empty() => String::new(),
-        Verb::Add => format!("Add {extensions} to {names}."),
+        Verb::Add(None) => format!("Add {extensions} to {names}."),
+        Verb::Add(Some(old)) => format!("Replace {old} with {extensions} on {names}."),
         Verb::Remove => format!("Remove {extensions} from {names}."),
     }
 }
@@ -296,10 +300,9 @@ async fn edit(
     session: &Session,
     selection: &Selection,
     groups: &mut [Group<'_>],
-    verb: Verb,
+    verb: Verb<'_>,
     args: &ExtensionsArgs,
 ) -> Result<(), Error> {
-    let version = selection.version()?;
     let mut list = Command::new("kubectl ichor extensions list --available");
     for (flag, value) in [
         ("--of", &args.scope.cluster.of),
@@ -317,10 +320,10 @@ async fn edit(
     let mut present: Vec<String> = entries.flat_map(|entry| entry.extensions.clone()).collect();
     present.extend(groups.iter().flat_map(|group| group.extensions.clone()));
     for group in groups {
-        let own = if verb == Verb::Add {
-            &group.extensions
-        } else {
-            &present
+        let version = selection.version(group.machines.first().copied())?;
+        let own = match verb {
+            Verb::Add(_) => &group.extensions,
+            Verb::Remove => &present,
         };
         let mut absent: Vec<&String> = args.names.iter().collect();
         absent.retain(|typed| !own.iter().any(|name| is_named(name, typed)));
@@ -338,7 +341,12 @@ async fn edit(
             .map(|typed| resolve(typed, &known, &version, &list));
         let resolved = resolved.collect::<Result<Vec<_>, _>>()?;
         match verb {
-            Verb::Add => {
+            Verb::Add(replaced) => {
+                if let Some(typed) = replaced {
+                    let known: Vec<_> = present.iter().map(String::as_str).collect();
+                    let old = resolve(typed, &known, &version, &list)?;
+                    group.extensions.retain(|name| !is_named(name, &old));
+                }
                 // The order is part of the ID, and the factory's own form sorts the list.
                 let is_sorted = group.extensions.is_sorted();
                 for name in resolved {

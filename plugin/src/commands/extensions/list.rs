@@ -149,7 +149,7 @@ async fn offered(
     factories: Factories<'_>,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
-    let version = selection.version()?;
+    let version = selection.version(selection.selected().next())?;
     let Some(machine) = selection.selected().next() else {
         return Ok(());
     };

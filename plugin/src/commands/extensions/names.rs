@@ -20,6 +20,8 @@ pub(super) fn resolve(
 ) -> Result<String, Error> {
     let mut found = known.to_vec();
     found.retain(|name| is_named(name, typed));
+    found.sort_unstable();
+    found.dedup();
     match found[..] {
         [only] => Ok(only.to_owned()),
         [] => {

@@ -86,7 +86,12 @@ pub(super) async fn can_join(
     let _ = annotate(session, machine, None).await;
     session.tell(io);
     match result? {
-        Some(check) if check.passed => Ok(()),
+        Some(check) if check.passed => {
+            if !check.message.is_empty() {
+                io.note(&format!("Not checked: {}.", printable(&check.message)));
+            }
+            Ok(())
+        }
         Some(check) => Err(refusal( old, &printable(&check.message))),
         None => Err(Error::failed(format!(
                 "{old} was not removed: the agent did not report within {TIMEOUT:?} whether {name} can join"

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ichor_api::{TalosMachine, TalosOperation, names};
+use ichor_diagnosis::advice;
 use ichor_text::shell::Command;
 
 use super::resume_patch;
@@ -81,6 +82,16 @@ pub async fn run(
         skipped.join(", ")
     );
     audit::done(session, "skip", operation, &line, io).await?;
+    for pin in machines
+        .iter()
+        .filter(|_| operation.installs_talos())
+        .filter_map(advice::pin)
+    {
+        io.hint(
+            "The next Talos version includes the worker again. To keep it on its version, pin it:",
+            pin,
+        );
+    }
     Ok(Released::Operation(name.to_owned()))
 }
 

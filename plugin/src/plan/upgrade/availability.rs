@@ -5,7 +5,7 @@ use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::membership::may_be_member;
 use ichor_text::abridged;
 use ichor_text::shell::Command;
-use ichor_upgrade::extensions::{contains, reported, selecting};
+use ichor_upgrade::extensions::{contains, is_retired, reported, selecting};
 use ichor_upgrade::{Blocker, FactoryRepository, Installer, Plan, Version};
 
 use crate::client::factory::{Error, Factories};
@@ -37,8 +37,14 @@ pub async fn check(
         let Some(repository) = repository.filter(|r| !unreachable.contains(&r.factory)) else {
             continue;
         };
+        // The planner names the successor of a retired extension.
+        let is_reported = |name: &String| {
+            let mut known = plan.blockers.iter();
+            is_retired(name, image.version)
+                && known.any(|b| b.reason == UpgradeReason::ExtensionMissing)
+        };
         match lacking(image, repository, factories).await {
-            Ok(lacking) if lacking.is_empty() => {}
+            Ok(lacking) if lacking.iter().all(is_reported) => {}
             Ok(lacking) => {
                 let names: Vec<_> = users.iter().map(|m| name_of(&m.metadata)).collect();
                 let remove = Command::new("kubectl ichor extensions remove").args(&lacking);

@@ -25,7 +25,7 @@ use tokio::time::sleep;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
 use crate::plan::snapshot::Snapshot;
-use crate::plan::upgrade::{Obstacle, Preview};
+use crate::plan::upgrade::{Obstacle, Preview, SHOWN};
 use crate::plan::{DRAIN, Plan, gather};
 use crate::ui::error::ichor;
 
@@ -117,6 +117,14 @@ impl Check<'_> {
             }
         }
         if let Some(current) = current {
+            names.retain(|name| current.skips(name));
+            if !names.is_empty() {
+                let (operation, names) = (name_of(&current.metadata), abridged(&names, SHOWN));
+                let note = format!(
+                    "TalosOperation {operation} skips {names}, until the target changes. To keep a worker on its version, pin it."
+                );
+                self.preview.notes.insert(0, note);
+            }
             self.reported(current, past);
         }
     }

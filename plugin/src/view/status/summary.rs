@@ -9,11 +9,12 @@ use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::findings::patch::awaits_schedule;
 use ichor_diagnosis::history::Pace;
 use ichor_diagnosis::operation::stopped_for;
-use ichor_diagnosis::progress::{Progress, running_versions};
+use ichor_diagnosis::progress::{Progress, running_version, running_versions};
 use ichor_diagnosis::{Finding, Group, State, Subject, findings};
+use ichor_rules::membership::may_be_member;
 use ichor_schedule::window::{self, Closed};
 use ichor_text::{abridged, count, printable};
-use ichor_upgrade::{Plan, extensions};
+use ichor_upgrade::{Plan, Version, extensions};
 use kube::api::ObjectMeta;
 
 use super::MATTERS;
@@ -42,6 +43,7 @@ pub(super) fn lines(
                     .unwrap_or("off, because spec.backup is not set".to_owned()),
             ),
         ]);
+        rows.extend(pins(cluster).map(|text| ("Pins", text)));
         let active = group.rollouts();
         rows.extend(active.filter_map(|o| {
             Some((
@@ -110,6 +112,24 @@ fn versions(group: &Group<'_>) -> String {
         }
     };
     Component::ALL.map(describe).join(", ")
+}
+
+/// Lists the pins, and marks those that are older than the cluster's version.
+fn pins(cluster: &TalosCluster) -> Option<String> {
+    let parse = |text: &str| text.parse::<Version>().ok();
+    let target = cluster.target_version(Component::Talos).and_then(parse);
+    let each = cluster.spec.talos.pins.iter().map(|pin| {
+        let is_older = parse(&pin.version) < target;
+        format!(
+            "{pin}{}",
+            if is_older {
+                " (older than the cluster)"
+            } else {
+                ""
+            }
+        )
+    });
+    each.reduce(|first, next| format!("{first}; {next}"))
 }
 
 /// The work that is planned or unfinished, each with the time that it waits for.
@@ -234,14 +254,26 @@ fn next(
 fn targets(cluster: &TalosCluster, group: &Group<'_>, plan: &Plan) -> Option<String> {
     let extensions = extensions::request(cluster, group.machines.iter().copied());
     let each = Component::ALL.into_iter().filter_map(|component| {
-        let running = running_versions(group, component);
+        let members = group.machines.iter().filter(|m| may_be_member(m));
+        let following = members.filter(|m| cluster.pinned_version(m).is_none());
+        let running: Vec<Version> = following
+            .filter_map(|m| running_version(m, component)?.parse().ok())
+            .collect();
         let hop = plan.hops.iter().rfind(|hop| hop.component == component);
         let target = cluster
             .target_version(component)
             .and_then(|target| target.parse().ok())
-            .filter(|target| running.keys().any(|version| version != target));
+            .filter(|target| running.iter().any(|version| version != target));
         let to = target.as_ref().or(hop.map(|hop| &hop.to))?.to_string();
-        let from = running.keys().next().map(ToString::to_string);
+        let first = plan
+            .hops
+            .iter()
+            .find(|hop| hop.component == component)
+            .filter(|_| target.is_none());
+        let from = first
+            .map(|hop| &hop.from)
+            .or(running.iter().min())
+            .map(ToString::to_string);
         let extensions = extensions
             .as_deref()
             .filter(|_| component == Component::Talos);

@@ -318,16 +318,28 @@ fn a_patch_that_does_not_do_what_it_seems_to_is_a_warning() {
 }
 
 #[test]
-fn an_untested_version_passes_with_the_advised_annotation() {
+fn an_untested_version_passes_and_a_pinned_worker_is_left_out() {
     let repository = Repository::new();
     repository.edit("cluster.yaml", "v1.14.1", "v1.15.0");
-    let ran = repository.check("--from HEAD");
-    assert_prints(&ran, 4, &["with the annotation "]);
-    let (_, advice) = ran.out.split_once("with the annotation ").unwrap();
-    let annotation = advice.lines().next().unwrap();
-    let metadata = format!("name: demo\n  annotations: {{{annotation}}}\n");
-    repository.edit("cluster.yaml", "name: demo\n", &metadata);
-    assert_prints(&repository.merge(), 0, &["reboots 5 machines"]);
+    let parts = [
+        "reboots 5 machines",
+        "Talos 1.15 is untested",
+        "cannot be undone",
+    ];
+    assert_prints(&repository.merge(), 0, &parts);
+
+    let pinned = |name: &str| {
+        format!("v1.15.0\n    pins: [{{target: {{machines: [{name}]}}, version: v1.14.1}}]")
+    };
+    repository.edit("cluster.yaml", "v1.14.1", &pinned("worker-1"));
+    assert_prints(&repository.check("--from HEAD"), 0, &["reboots 4 machines"]);
+    repository.commit();
+    repository.edit("cluster.yaml", &pinned("worker-1"), &pinned("wroker-1"));
+    assert_prints(
+        &repository.merge(),
+        0,
+        &["reboots 1 machine", "no such worker"],
+    );
 }
 
 #[test]

@@ -263,6 +263,38 @@ fn the_plan_reports_an_extension_that_a_step_lacks() {
 }
 
 #[test]
+fn the_advice_for_a_retired_driver_swaps_it_for_its_successor() {
+    let fixture = Fixture::unmanaged();
+    fixture.extensions(0, "add nonfree-kmod-nvidia-lts --machine m1");
+    let via = json!({"upgrades": {"via": {"talos": ["v1.14.1"]}}});
+    fixture.setup.patch_spec("tcl/demo", via);
+    let plan = "plan upgrade demo --talos v1.15.0";
+    fixture.follow(&fixture.run(4, plan), "ExtensionMissing");
+    assert_eq!(
+        fixture.written()[0]["extensions"],
+        json!([
+            "siderolabs/nvidia-open-gpu-kernel-modules-lts",
+            "siderolabs/zfs"
+        ])
+    );
+    fixture.run(0, plan);
+}
+
+#[test]
+fn a_skipped_machine_blocks_only_its_extensions() {
+    let fixture = Fixture::unmanaged();
+    fixture.setup.cluster(|cluster| {
+        cluster["spec"]["talos"]["version"] = json!("v1.13.10");
+        let typed: TalosCluster = serde_json::from_value(cluster.clone()).unwrap();
+        let hold = json!({"reason": "MachineSkipped", "message": "m2 was skipped", "targets": [typed.target_id(Component::Talos)], "token": "t", "machines": ["m2"], "continues": true});
+        cluster["status"] = json!({"upgrade": {"hold": hold}});
+    });
+    fixture.extensions(4, "add gvisor --machine m2 --queue");
+    fixture.extensions(0, "add gvisor --machine m1 --queue");
+    assert_eq!(fixture.written()[0]["target"]["machines"], json!(["m1"]));
+}
+
+#[test]
 fn the_plan_asks_no_factory_about_machines_without_extensions() {
     let fixture = Fixture::unmanaged();
     let status = json!({"installer": {"extensions": []}});

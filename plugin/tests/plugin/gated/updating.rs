@@ -191,7 +191,6 @@ fn invalid_input_is_rejected_before_any_request() {
         ("machine: [1\n".to_owned(), "YAML"),
         (String::new(), "empty"),
         ("# nothing\n".to_owned(), "empty"),
-        ("mashine: {}\n".to_owned(), "mashine"),
         ("machine:\n  type: worker\n".to_owned(), "machine.type"),
         ("- op: ad\n  path: /machine/a\n".to_owned(), "6902"),
         (
@@ -217,6 +216,12 @@ fn invalid_input_is_rejected_before_any_request() {
         assert!(ran.err.contains(said), "{said}: {}", ran.err);
         assert!(setup.sent("").is_empty(), "{said}");
     }
+    // Only the stored patch tells whether spec.allow names an unknown field.
+    let setup = Setup::new();
+    let ran = setup.ichor(&update(&setup, "mashine: {}\n"));
+    assert!(ran.code == 3 && ran.err.contains("mashine"), "{ran:?}");
+    assert!(setup.steps().is_empty() && !setup.asked_git());
+
     let setup = Setup::new();
     let file = setup.folder.path().join("content");
     std::fs::write(&file, b"machine: \xff").unwrap();

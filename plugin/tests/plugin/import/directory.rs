@@ -207,6 +207,30 @@ fn talhelper_gives_versions_installers_machines_and_one_file_for_each_patch() {
 }
 
 #[test]
+fn a_worker_with_another_version_gets_a_pin() {
+    let files = project();
+    let old =
+        format!("{TOPF}\n- {{host: w-2, ip: 192.0.2.22, role: worker, talosVersion: 1.13.7}}");
+    files.write("topf.yaml", old);
+    files.succeed("config import DIR/topf.yaml --output-dir DIR/out");
+    let text = files.read("out/cluster.yaml");
+    let cluster = &ichor_machine_config::patch_text::documents(&text).unwrap()[0].1;
+    let pins = serde_json::json!([{"target": {"machines": ["w-2"]}, "version": "v1.13.7"}]);
+    assert_eq!(cluster["spec"]["talos"]["version"], "v1.14.1");
+    assert_eq!(cluster["spec"]["talos"]["pins"], pins);
+    let (_, followed) = text.split_once("depName=siderolabs/talos").unwrap();
+    assert!(
+        followed.trim_start().starts_with("version: v1.14.1"),
+        "{text}"
+    );
+    assert_eq!(
+        text.matches("depName=siderolabs/talos").count(),
+        1,
+        "{text}"
+    );
+}
+
+#[test]
 fn what_the_input_does_not_say_is_listed() {
     for (input, machines, gaps) in [
         ("DIR/topf.yaml", 2, &[][..]),
@@ -250,7 +274,8 @@ fn what_the_input_does_not_say_is_listed() {
     );
     files.succeed("config import DIR/topf.yaml --output-dir DIR/out");
     let spec = &files.objects("out/cluster.yaml")[0]["spec"];
-    assert_eq!(spec["talos"].get("version"), None);
+    assert_eq!(spec["talos"]["version"], "v1.14.1");
+    assert_eq!(spec["talos"]["pins"][0]["version"], "v1.14.2");
     assert!(
         spec["upgrades"]["installers"][0]
             .to_string()

@@ -1,11 +1,10 @@
 //! Brings a healthy cluster into a situation, and saves it. Only a capture runs this code.
 
-use ichor_api::names::ALLOW_UNTESTED;
 use ichor_fake_talos::installer::ImageFault;
 use serde_json::{Value, json};
 
 use super::situations::{KUBERNETES, Situation, TALOS, register_schematic, set_fixed};
-use crate::api::resources::{CLUSTER, LONGHORN_VOLUME, MACHINE, OPERATION, PATCH};
+use crate::api::resources::{LONGHORN_VOLUME, MACHINE, OPERATION, PATCH};
 use crate::api::text;
 use crate::cases::procedures::{reboot, remove};
 use crate::clock;
@@ -91,9 +90,8 @@ impl Situation {
                 set_fixed(world, false);
                 world.types("kubectl ichor start --ignore-checks").await;
             }
-            // No operation exists yet, so the next agent must read the annotation.
+            // No operation exists yet, so the next agent must plan the upgrade.
             Self::UntestedUpgrade => {
-                world.annotate(CLUSTER, "demo", ALLOW_UNTESTED, "v1.15");
                 world.edit_cluster(json!({"mode": "Observe", "talos": {"version": "v1.15.0"}}));
                 world.up_to_date("ObserveMode").await;
             }

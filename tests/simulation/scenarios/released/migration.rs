@@ -161,7 +161,7 @@ fn a_trial_finishes_and_the_next_machine_waits() {
 #[test]
 fn an_upgrade_to_a_version_that_3baa22cc_did_not_know_waits_for_a_resume() {
     on_workers(0, async |world| {
-        world.edit_cluster(json!({"talos": {"version": "v1.99.0"}}));
+        world.edit_cluster(json!({"talos": {"version": "v2.0.0"}}));
         world.up_to_date("UnknownVersion").await;
         world.stop_agents();
         world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
@@ -171,6 +171,22 @@ fn an_upgrade_to_a_version_that_3baa22cc_did_not_know_waits_for_a_resume() {
         prints(world, "kubectl ichor plan upgrade", 4, &["resume tcl/demo"]).await;
         world.follow_advice("IchorUpgraded").await;
         world.up_to_date("VersionsMatch").await;
+    });
+}
+
+#[test]
+fn a_talos_patch_release_that_a_skipped_kubernetes_version_blocked_waits_for_a_resume() {
+    on_workers(0, async |world| {
+        world.edit_cluster(json!({"kubernetes": {"version": "v1.38.0"}}));
+        world.up_to_date("MinorSkipped").await;
+        world.stop_agents();
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        unmark(world, 5);
+        world.start_agents(ByAnotherPod);
+        assert_held(world).await;
+        world.follow_advice("IchorUpgraded").await;
+        clock::minutes(20).await;
+        assert_eq!(world.calls("Upgrade"), ["cp-1"]);
     });
 }
 

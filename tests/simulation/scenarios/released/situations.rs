@@ -7,7 +7,6 @@ use crate::scenarios::steps::{break_network, delete, free};
 use crate::world::Topology::{AllPurpose, Single};
 use crate::world::{BucketFault, Topology, World};
 
-use ichor_api::names::ALLOW_UNTESTED;
 use ichor_fake_talos::TalosVersion;
 use ichor_fake_talos::TalosVersion::{V1_13, V1_14};
 use ichor_fake_talos::installer::ImageFault;
@@ -232,9 +231,6 @@ impl Situation {
             | Self::RestoreHold => "kubectl ichor resume tcl/demo".to_owned(),
             Self::ObserveMode | Self::UntestedUpgrade => edit(json!({"mode": "Manage"})),
             Self::DowntimeNotAllowed => edit(json!({"rollout": {"allowDowntime": true}})),
-            Self::UnknownMinorRelease => {
-                format!("kubectl annotate tcl demo {ALLOW_UNTESTED}=v1.15")
-            }
             Self::UnknownPatchRelease => "kubectl ichor reboot worker-1".to_owned(),
             Self::PendingReboot | Self::FailedAutomaticReboot => {
                 "kubectl ichor reboot --pending".to_owned()

@@ -53,13 +53,28 @@ pub fn configuration_for(role: Role, version: TalosVersion) -> String {
 /// does, an immediate change that needs a reboot.
 pub(super) fn check(node: &Node, config: &str, mode: Mode) -> Result<(), Status> {
     let version = node.version();
-    // A version that Ichor does not know is simulated as 1.14 with one more kind of document.
+    // A version that Ichor does not know is simulated as 1.14 with more kinds of documents.
     let is_newer = node.system().version.starts_with("v1.15.");
-    let known = config
-        .split("\n---\n")
-        .filter(|document| !(is_newer && document.contains("kind: FutureConfig")));
-    ichor_machine_config::validate(&known.collect::<Vec<_>>().join("\n---\n"), version.tag())
+    let is_new = |document: &str| {
+        let mut kinds = ["FutureConfig", "EtcdMemberConfig", "EtcdCAConfig"].into_iter();
+        is_newer && kinds.any(|kind| document.contains(&format!("kind: {kind}")))
+    };
+    let (new, known): (Vec<_>, Vec<_>) = config.split("\n---\n").partition(|text| is_new(text));
+    ichor_machine_config::validate(&known.join("\n---\n"), version.tag())
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
+    if new
+        .iter()
+        .any(|document| document.contains("invalid: true"))
+    {
+        return Err(Status::invalid_argument("FutureConfig is invalid"));
+    }
+    if new.iter().any(|document| document.contains("kind: Etcd"))
+        && find(config, ["/cluster/etcd"]).is_some()
+    {
+        return Err(Status::invalid_argument(
+            "etcd config is already set in v1alpha1 config (.cluster.etcd)",
+        ));
+    }
     for (name, _) in extra_args(config, "/none", "KubeAPIServerConfig") {
         if AUTHENTICATION_ARGUMENTS
             .iter()

@@ -730,7 +730,7 @@ impl Node {
         !lock(&self.inner).trial.is_cancelled()
     }
 
-    /// Simulates a dry run. On Talos 1.13, it cancels the automatic rollback of a trial.
+    /// Simulates a dry run in another mode than `try`. On Talos 1.13, it cancels the automatic rollback of a trial.
     pub fn dry_run(&self) {
         if self.version() < TalosVersion::V1_14 {
             lock(&self.inner).trial.cancel();

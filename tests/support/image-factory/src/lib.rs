@@ -16,12 +16,20 @@ use serde_json::json;
 
 pub use schematic::Schematic;
 
-const EXTENSIONS: [(&str, &str); 9] = [
+const EXTENSIONS: [(&str, &str); 11] = [
     ("siderolabs/amd-ucode", "Microcode for AMD processors"),
     ("siderolabs/gvisor", "A sandboxed container runtime"),
     ("siderolabs/i915", "Drivers for Intel graphics"),
     ("siderolabs/intel-ucode", "Microcode for Intel processors"),
     ("siderolabs/iscsi-tools", "The iSCSI initiator"),
+    (
+        "siderolabs/nonfree-kmod-nvidia-lts",
+        "NVIDIA's proprietary driver",
+    ),
+    (
+        "siderolabs/nvidia-open-gpu-kernel-modules-lts",
+        "NVIDIA's open driver",
+    ),
     ("siderolabs/qemu-guest-agent", "The agent for QEMU guests"),
     ("siderolabs/tailscale", "A WireGuard-based VPN"),
     ("siderolabs/util-linux-tools", "Utilities such as fstrim"),
@@ -67,6 +75,7 @@ impl Factory {
     /// Whether an image of the Talos version can include the extension.
     pub fn offers(&self, extension: &str, version: &str) -> bool {
         EXTENSIONS.iter().any(|(name, _)| *name == extension)
+            && !(extension.ends_with("nonfree-kmod-nvidia-lts") && version >= "v1.15")
             && !self.contents().withdrawn.contains(&(extension, version))
     }
 

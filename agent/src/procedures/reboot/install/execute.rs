@@ -99,7 +99,12 @@ pub async fn execute(
             if let Some(outcome) = pull(ctx, run, observed).await? {
                 return Ok(outcome);
             }
-            let message = format!("installing {}", observed.install.planned.image);
+            let image = &observed.install.planned.image;
+            let machine = observed.machine.as_ref();
+            let difference =
+                machine.and_then(|m| ichor_upgrade::Installer::parse(image).difference(m));
+            let difference = difference.map(|parts| format!(", which has {parts}"));
+            let message = format!("installing {image}{}", difference.unwrap_or_default());
             observed.operation = report(ctx, observed, Running, installing, &message, None).await?;
             let sent = Box::pin(send(ctx, run, &Install, observed)).await?;
             // The installer takes minutes, in which pods that tolerate the cordon may arrive.

@@ -24,7 +24,8 @@ pub fn resolve(
         Some(UpgradeRequest::Talos(version)) => {
             let version = version.parse::<Version>().map_err(Blocker::from)?;
             let is_downgrade = !operation.is_automatic() && running::talos(machine)? > version;
-            if is_stable && !is_downgrade && !needs_install(cluster, machine, &version) {
+            let is_current = !is_downgrade && !needs_install(cluster, machine, &version);
+            if is_stable && (is_current || is_pinned_elsewhere(operation, cluster, machine, &version)) {
                 return Ok(None);
             }
             return Ok(Some(installer(cluster, machine, &version)?));
@@ -52,6 +53,29 @@ pub fn resolve(
     }
     let is_running = is_stable && running_image(machine).as_deref() == Some(image);
     Ok((!is_running).then_some(target))
+}
+
+/// Whether the pins keep `machine` from `version`. A user who names the machine overrules them. A new
+/// label can change the machine's pin without ending an automatic upgrade.
+fn is_pinned_elsewhere(
+    operation: &TalosOperation,
+    cluster: &TalosCluster,
+    machine: &TalosMachine,
+    version: &Version,
+) -> bool {
+    let parse = |text: Option<&str>| text?.parse::<Version>().ok();
+    if operation.is_automatic() {
+        let target = parse(cluster.talos_target(machine));
+        return (cluster.pinned_version(machine).is_some() || !operation.is_superseded(cluster))
+            && target.is_some_and(|target| target < *version);
+    }
+    let target = operation
+        .spec
+        .upgrade
+        .as_ref()
+        .and_then(|u| u.target.as_ref());
+    target.is_none_or(|target| target.machines.is_none())
+        && parse(cluster.pinned_version(machine)).is_some_and(|pin| pin != *version)
 }
 
 /// Whether a selector should include the machine. One whose image is unknown is included, and blocks.

@@ -12,6 +12,8 @@ spec:
     # Start with the versions that the machines run. Raising one starts an upgrade.
     # renovate: datasource=github-releases depName=siderolabs/talos
     version: v1.14.1
+    # A pin keeps a worker on another version. Without a marker, Renovate does not raise the pin.
+    # pins: [{target: {machines: [worker-1]}, version: v1.13.9}]
     credentialsSecretRef: {name: demo-talosconfig}
     # The join Secret, which rebuilds a machine whose disk has failed.
     configSecretRef: {name: demo-configurations}

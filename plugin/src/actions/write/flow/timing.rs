@@ -7,7 +7,7 @@ use ichor_diagnosis::findings::obstacles;
 use ichor_fleet::Request;
 use ichor_fleet::patch::{Patching, SETTLE, SETTLE_WITHOUT_PATCHES, is_managed, settle_time};
 use ichor_machine_config as machine_config;
-use ichor_machine_config::{ParsedPatch, changes, on_record, wanted};
+use ichor_machine_config::{Consent, ParsedPatch, changes, on_record, wanted};
 use ichor_rollout::Wait;
 use k8s_openapi::jiff::SignedDuration;
 
@@ -95,8 +95,11 @@ impl Run<'_> {
         for fact in first.unchecked {
             finished.note(&format!("Not checked: {fact}"));
         }
+        let spec = serde_json::from_value(self.gathered.object["spec"].clone());
+        let consent = spec.map(|spec| Consent::of(&spec)).unwrap_or_default();
         if call.content.is_some_and(|new| {
-            machine_config::entries(&new.text).is_ok_and(|all| machine_config::wait_for_boot(&all))
+            machine_config::entries(&new.text, &consent)
+                .is_ok_and(|all| machine_config::wait_for_boot(&all))
         }) {
             finished.note("Some settings of the patch take effect only after a reboot, which this command does not start.");
         }
@@ -113,7 +116,8 @@ impl Run<'_> {
             if name_of(&patch.metadata) != call.name {
                 return Some(ParsedPatch::new(patch));
             }
-            let entries = machine_config::preview_secret(&call.content?.text);
+            let entries =
+                machine_config::preview_secret(&call.content?.text, &Consent::of(&patch.spec));
             Some(ParsedPatch { patch, entries })
         });
         Ok(changed.collect())

@@ -238,6 +238,9 @@ fn cluster(name: &str, inventory: &Inventory) -> Result<String, Error> {
             spec[field]["version"] = json!(version);
         }
     }
+    if !inventory.pins.is_empty() {
+        spec["talos"]["pins"] = json!(inventory.pins);
+    }
     if !inventory.installers.is_empty() {
         spec["upgrades"]["installers"] = json!(inventory.installers);
     }

@@ -1,7 +1,7 @@
 //! Checks that etcd's databases are well below their quota, and advises defragmentation or a higher quota.
 
-use ichor_api::TalosCluster;
 use ichor_api::cluster::{AlarmKind, EtcdDatabase, EtcdMemberStatus, EtcdStatus};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_diagnosis::ETCD_STALE_AFTER;
 use ichor_diagnosis::advice::talosctl;
 use ichor_diagnosis::age::{Clock, seconds_between};
@@ -9,7 +9,6 @@ use ichor_rules::etcd::database::{Fullness, Quota, percent};
 use ichor_rules::owners::host;
 use ichor_text::printable;
 use ichor_text::shell::Command;
-use serde_json::json;
 
 use super::{Check, Found, State, check, wrong};
 use crate::client::resources::{name_of, namespace_of};
@@ -146,20 +145,26 @@ impl<'a> Etcd<'a> {
         };
         // Without writes, Kubernetes stops compacting, so deleting objects frees nothing.
         if alarm != NoSpace::No {
-            let patch =
-                json!({"cluster": {"etcd": {"extraArgs": {Quota::ARGUMENT: quota.to_string()}}}});
-            let stage = talosctl(
-                &self
-                    .addresses(|m| m.database.is_some() || self.is_sound(m))
-                    .join(","),
-                "patch machineconfig",
-            );
+            // Talos rejects a patch in the other form.
+            let stage = [false, true].into_iter().filter_map(|has_document| {
+                let has_form = |member: &EtcdMemberStatus| {
+                    let facts = self.machine(member).and_then(TalosMachine::installer_facts);
+                    facts.is_some_and(|facts| facts.has_etcd_document) == has_document
+                };
+                let is_wanted = |m: &&EtcdMemberStatus| {
+                    (m.database.is_some() || self.is_sound(m)) && has_form(m)
+                };
+                self.status.members.iter().find(is_wanted)?;
+                let stage = talosctl(&self.addresses(is_wanted).join(","), "patch machineconfig");
+                let patch = Quota::patch(quota, has_document);
+                Some(stage.words("--mode=staged").flag("--patch", patch).into())
+            });
             let hint = format!(
                 "Raise the quota with the command below, and in any patch that sets it. Then reboot one control plane at a time, the leader last, and wait for its member before the next. A rebooted machine takes no virtual IP while the alarm is active, so use the machines' own addresses. Finally, end the alarm with \"{}\"",
                 self.defrag()
             );
             return Check {
-                commands: vec![stage.words("--mode=staged").flag("--patch", patch).into()],
+                commands: stage.collect(),
                 ..result.with_hint(&hint)
             };
         }
@@ -168,6 +173,18 @@ impl<'a> Etcd<'a> {
         } else {
             (", run in that cluster", "kubectl get --raw /metrics".into())
         };
+        let mut machines = self
+            .status
+            .members
+            .iter()
+            .filter_map(|member| self.machine(member));
+        let has_document =
+            machines.any(|m| m.installer_facts().is_some_and(|f| f.has_etcd_document));
+        let setting = if has_document {
+            "extraArgs of EtcdMemberConfig"
+        } else {
+            "cluster.etcd.extraArgs"
+        };
         // A change that is not staged would end this warning before etcd has the new quota.
         let how = if self.cluster.is_observed() {
             "with talosctl patch machineconfig --mode=staged, and reboot one control plane at a time"
@@ -175,7 +192,7 @@ impl<'a> Etcd<'a> {
             "in a TalosConfigPatch, and run kubectl ichor reboot --pending"
         };
         let hint = format!(
-            "Set {} in cluster.etcd.extraArgs to {quota} {how}. Or delete objects, and then defragment. To list the most numerous objects{place}:",
+            "Set {} in {setting} to {quota} {how}. Or delete objects, and then defragment. To list the most numerous objects{place}:",
             Quota::ARGUMENT
         );
         let count = "grep -E '^apiserver_(resource|storage)_objects' | sort -g -k 2 | tail";
@@ -195,17 +212,21 @@ impl<'a> Etcd<'a> {
         member.healthy || self.status.alarms.iter().any(|a| a.member_id == member.id)
     }
 
+    fn machine(&self, member: &EtcdMemberStatus) -> Option<&'a TalosMachine> {
+        let mut machines = self.found.machines.iter().flatten().flatten();
+        machines.find(|machine| {
+            machine.metadata.namespace == self.cluster.metadata.namespace
+                && machine.metadata.name == member.machine
+        })
+    }
+
     /// The Talos addresses of some members, the leader last. Never empty.
     fn addresses(&self, is_wanted: impl Fn(&&EtcdMemberStatus) -> bool) -> Vec<&'a str> {
         let all = self.status.members.iter();
         let mut members: Vec<_> = all.filter(is_wanted).collect();
         members.sort_by_key(|member| Some(&member.name) == self.status.leader.as_ref());
         let address = |member: &'a EtcdMemberStatus| {
-            let mut machines = self.found.machines.iter().flatten().flatten();
-            let machine = machines.find(|machine| {
-                machine.metadata.namespace == self.cluster.metadata.namespace
-                    && machine.metadata.name == member.machine
-            });
+            let machine = self.machine(member);
             let peer = member.peer_urls.first().map(|url| host(url));
             machine.map(|m| m.spec.address.as_str()).or(peer)
         };
@@ -342,6 +363,25 @@ mod tests {
                 r#"talosctl -n cp-2.test,cp-3.test,cp-1.test patch machineconfig --mode=staged --patch '{"cluster":{"etcd":{"extraArgs":{"quota-backend-bytes":"209715200"}}}}'"#
             ]
         );
+    }
+
+    #[test]
+    fn advice_about_the_quota_uses_the_form_of_each_machine() {
+        let with_document = |mut found: Found| {
+            let machines = found.machines.as_mut().unwrap().as_mut().unwrap();
+            let status = machines[1].status.as_mut().unwrap();
+            status.installer.get_or_insert_default().has_etcd_document = true;
+            checks(&found, clock()).remove(0)
+        };
+        let check = with_document(found(90, 89, |_| {}));
+        assert!(check.message.contains("of EtcdMemberConfig"), "{check:?}");
+
+        let check = with_document(found(100, 95, raise(AlarmKind::NoSpace)));
+        let [fields, document] = &check.commands[..] else {
+            panic!("{check:?}");
+        };
+        assert!(fields.contains("-n cp-3.test,cp-1.test ") && fields.contains(r#"{"cluster":"#));
+        assert!(document.contains("-n cp-2.test ") && document.contains("EtcdMemberConfig"));
     }
 
     #[test]

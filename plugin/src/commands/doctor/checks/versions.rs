@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ichor_api::conditions::EXTENSIONS_LOST;
 use ichor_api::upgrade::Component;
-use ichor_upgrade::{extensions, running, untested};
+use ichor_upgrade::{compatibility, extensions, running};
 
 use super::{Check, Found, State, check};
 use crate::client::resources::{name_of, namespace_of};
@@ -16,12 +16,12 @@ pub(super) fn newer(found: &Found) -> Option<Check> {
         machines.flat_map(|m| Component::ALL.map(|c| Some((c, running::version(m, c)?.minor()))));
     let newer: BTreeSet<_> = versions
         .flatten()
-        .filter(|(component, version)| untested::includes(*component, *version))
+        .filter(|(component, version)| compatibility::is_untested(*component, *version))
         .map(|(component, version)| format!("{component} {version}"))
         .collect();
     newer.first()?;
     let message = format!(
-        "machines run {}, which this release of Ichor does not know. Until you upgrade Ichor, patches cannot use new settings, and reboots do not move the virtual IP",
+        "machines run {}, with which this release of Ichor is untested. Until you upgrade Ichor, a new setting needs an entry in spec.allow and a reboot",
         Vec::from_iter(newer).join(" and ")
     );
     Some(check("machine versions", State::Warning, message))

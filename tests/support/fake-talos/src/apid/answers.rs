@@ -181,7 +181,9 @@ pub(super) fn apply(
         mode => mode,
     };
     if wanted.dry_run {
-        caller.node.dry_run();
+        if mode != Mode::Try {
+            caller.node.dry_run();
+        }
     } else if caller.configured {
         let within = wanted
             .try_mode_timeout

@@ -476,8 +476,13 @@ impl MachineService for Apid {
     ) -> Result<Response<ApplyConfigurationResponse>, Status> {
         let wanted = request.get_ref().clone();
         let written = requests::apply(&wanted);
+        // A dry run changes nothing, so faults and counts must not take it for a real call.
         self.call(
-            "ApplyConfiguration",
+            if wanted.dry_run {
+                "DryRun"
+            } else {
+                "ApplyConfiguration"
+            },
             Access::Apply,
             &request,
             written,
