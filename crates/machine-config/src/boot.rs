@@ -11,10 +11,21 @@
 
 mod canary;
 mod damage;
+/// Whether `machine` waits for a canary that has already rebooted, so that none of `all` needs a reboot yet.
+pub fn awaits_verdict<'m>(
+    machine: &TalosMachine,
+    mut all: impl Iterator<Item = &'m TalosMachine>,
+) -> bool {
+    let mut held = machine.held_changes().iter();
+    held.any(|change| change.reason == HeldReason::AwaitsCanary)
+        && !all.any(TalosMachine::waits_for_boot)
+}
+
 #[cfg(test)]
 mod tests;
 
 use ichor_api::TalosMachine;
+use ichor_api::config_record::HeldReason;
 use ichor_api::machine::{BootChange, BootFailure, ConfigurationEntry, EntryState};
 use ichor_rules::unique::is_of_one_cluster;
 

@@ -283,7 +283,14 @@ impl Entries {
         let secret = self
             .keys()
             .filter(|entry| self.sensitivity(entry) == Sensitivity::Secret);
-        secret.map(|entry| PatchError::at(&entry.title(), "the value contains secrets. Store the patch in a Secret and reference the Secret in spec.patchFrom"))
+        secret.map(|entry| {
+            let cause = if entry.ty().is_unknown() {
+                ", to judge by the names of its keys"
+            } else {
+                ""
+            };
+            PatchError::at(&entry.title(), &format!("the value contains secrets{cause}. Store the patch in a Secret and reference the Secret in spec.patchFrom"))
+        })
     }
 }
 
@@ -568,5 +575,5 @@ pub fn wait_for_boot(entries: &Entries) -> bool {
     entries
         .preview(MachineRole::ControlPlane, None)
         .iter()
-        .any(|preview| preview.risk.class.effect() == Effect::AtBoot)
+        .any(|preview| preview.risk.class.effect() == Effect::AtBoot || preview.risk.awaits_boot)
 }

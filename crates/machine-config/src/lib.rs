@@ -48,8 +48,8 @@ pub use self::record::codec::{Seal, is_sealed, shown};
 pub use self::record::index::RecordIndex;
 pub use self::record::migrate::had_other_meaning;
 pub use self::record::{
-    assumed_record, is_from_patch, is_newer, is_of, is_secret, left_behind, on_record, remembered,
-    undecryptable,
+    assumed_record, is_from_patch, is_newer, is_of, is_secret, is_too_new, left_behind, on_record,
+    remembered, undecryptable,
 };
 pub use self::risk::{
     Class, Effect, Risk, Sensitivity, guarded_paths, is_only_image, risk, risk_of_replacing,

@@ -13,7 +13,7 @@ use ichor_api::config_record::{LeftBehind, RECORD_VERSION};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 
 use self::codec::{Seal, is_sealed};
-use crate::{Entry, Wanted};
+use crate::{Entry, Wanted, risk, schema};
 
 pub(crate) type Record<'r> = BTreeMap<Entry, &'r ConfigurationEntry>;
 
@@ -94,6 +94,17 @@ pub fn undecryptable<'r>(
 /// The value that patches set, or `None` while the entry is being reverted.
 pub(crate) fn owned_value(own: &ConfigurationEntry) -> Option<&str> {
     (!own.patch.is_empty()).then_some(own.value.as_str())
+}
+
+/// Whether a patch has given the machine a kind or field in `recorded` that Talos `version` lacks.
+pub fn is_too_new(recorded: &ConfigurationEntry, version: &str) -> bool {
+    let (entry, empty) = (Entry::of(recorded), serde_json::json!({}));
+    let lacks_kind =
+        entry.is_document() && risk::needs_talos(&entry, &empty, Some(version)).is_some();
+    let is_tested = schema::minor(Some(version)) < Some(schema::first_untested());
+    recorded.state == EntryState::Applied
+        && owned_value(recorded).is_some_and(|value| value != codec::ABSENT)
+        && (lacks_kind || (is_tested && !recorded.unknown.is_empty()))
 }
 
 /// The record of a machine that runs all of `wanted`, and had no such values before.

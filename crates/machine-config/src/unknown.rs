@@ -98,8 +98,8 @@ impl Part {
     fn known_type(&self) -> Option<&'static Type> {
         self.steps.first()?;
         let kind = self.header.iter().find(|(key, _)| key == "kind");
-        let root =
-            schema::newest_tested().field(kind.and_then(|own| own.1.text()).unwrap_or(LEGACY))?;
+        let root = schema::newest_tested()
+            .field(kind.and_then(|(_, kind)| kind.text()).unwrap_or(LEGACY))?;
         self.steps.iter().try_fold(root, |ty, key| ty.field(key))
     }
 

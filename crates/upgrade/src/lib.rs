@@ -31,5 +31,5 @@ pub use image::{
 };
 pub use plan::{Hop, Plan, PlannedMachine, plan, without_skipped};
 pub use request::predecessor;
-pub use route::keeps_kubelet;
+pub use route::{keeps_kubelet, list_pins};
 pub use version::{InvalidVersion, Minor, Version};

@@ -133,3 +133,20 @@ pub fn keeps_kubelet(cluster: &TalosCluster, machine: &TalosMachine, to: &Versio
     !machine.is_control_plane()
         && stays_on().is_some_and(|talos| compatibility::kubernetes(talos.minor()).1 < to.minor())
 }
+
+/// Lists the pins. Marks those that are older than the cluster's version, or have no effect on `machines`.
+pub fn list_pins(cluster: &TalosCluster, machines: &[&TalosMachine]) -> Option<String> {
+    let parse = |text: &str| text.parse::<Version>().ok();
+    let target = cluster.target_version(Component::Talos).and_then(parse);
+    let each = cluster.spec.talos.pins.iter().map(|pin| {
+        let selected = || machines.iter().filter(|m| pin.selects(m));
+        let mut names = pin.target.machines.iter().flatten();
+        match names.find(|named| selected().all(|m| name(m) != *named)) {
+            Some(named) => format!("{pin} (no effect on {named}, which is not a worker)"),
+            None if selected().next().is_none() => format!("{pin} (selects no worker)"),
+            None if parse(&pin.version) < target => format!("{pin} (older than the cluster)"),
+            None => pin.to_string(),
+        }
+    });
+    each.reduce(|first, next| format!("{first}; {next}"))
+}

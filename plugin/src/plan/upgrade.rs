@@ -388,9 +388,9 @@ fn exceptions(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) ->
     let mut notes: Vec<_> = blocked
         .map(|blocker| format!("Warning: {blocker}"))
         .collect();
-    if !cluster.spec.talos.pins.is_empty() {
-        notes.push(format!("{}.", cluster.describe_pins()));
-    }
+    notes.extend(
+        ichor_upgrade::list_pins(cluster, members).map(|pins| format!("Talos pins: {pins}.")),
+    );
     let last = plan
         .hops
         .iter()

@@ -239,6 +239,27 @@ fn a_label_pins_a_worker_whose_upgrade_is_already_planned() {
 }
 
 #[test]
+fn a_pin_without_effect_is_marked() {
+    on_workers(1, async |world| {
+        let targets = [
+            json!({"machines": ["wroker-1"]}),
+            json!({"machines": ["cp-1"]}),
+            json!({"selector": {"matchLabels": {"gpu": "old"}}}),
+        ];
+        let pins = targets.map(|target| json!({"target": target, "version": "v1.14.1"}));
+        world.edit_cluster(json!({"talos": {"pins": pins}}));
+        let marks = [
+            "no effect on wroker-1",
+            "no effect on cp-1",
+            "selects no worker",
+        ];
+        for command in ["status", "plan upgrade --talos v1.14.2"] {
+            prints(world, &format!("kubectl ichor {command}"), 0, &marks).await;
+        }
+    });
+}
+
+#[test]
 fn a_new_pin_does_not_restart_a_canceled_upgrade() {
     on_workers(2, async |world| {
         let operation = waiting_upgrade(world).await;

@@ -11,6 +11,7 @@ use ichor_api::machine::EntryState;
 use ichor_api::{Condition, TalosConfigPatch, TalosMachine};
 use ichor_diagnosis::findings::patch::LISTED;
 use ichor_fleet::queue::reports_setting;
+use ichor_machine_config::boot::awaits_verdict;
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::{
     Entries, Entry, ParsedPatch, RecordIndex, Wanted, boot, on_record, retries, risk,
@@ -78,6 +79,11 @@ pub(super) fn of(
             let before = stored.get(machine.metadata.name.as_deref()?).copied();
             let progress = progress(said, view, failed);
             let mut item = removal::add(progress, before, said, machine, &view.removals)?;
+            if item.reason == ConfigurationReason::RebootPending.as_str()
+                && awaits_verdict(machine, machines.iter().map(|view| view.machine))
+            {
+                item.reason = ConfigurationReason::Waiting.to_string();
+            }
             // Keep `since` while a machine's state is unchanged.
             let before = before.filter(|before| before.state == item.state);
             item.since = before.and_then(|before| before.since.clone());

@@ -9,7 +9,7 @@ use ichor_api::config_record::HeldReason;
 use ichor_api::machine::EntryState;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
-use ichor_machine_config::boot::reboot_command;
+use ichor_machine_config::boot::{awaits_verdict, reboot_command};
 use ichor_machine_config::on_record;
 use ichor_rules::owners::replaced_member_id;
 use ichor_text::shell::Command;
@@ -332,6 +332,20 @@ Some(Ready::IdentityMismatch) => self.run(
             }
             Some(ConfigurationReason::RebootPending) if is_upgrading => {
                 Advice::note("An upgrade is in progress. Any machine that still needs a reboot is reported when the upgrade ends.")
+            }
+            Some(ConfigurationReason::RebootPending)
+                if awaits_verdict(machine, self.group.machines.iter().copied()) =>
+            {
+                Advice::note("That machine has rebooted. The agent continues when the machine has stayed healthy for some minutes.")
+            }
+            Some(ConfigurationReason::NeedsUpgrade) => {
+                let cluster = self.group.cluster;
+                let text = if cluster.is_some_and(|c| c.pinned_version(machine).is_some()) {
+                    "Raise or delete the worker's entry in spec.talos.pins, or leave the worker out of the patch. To list the pins:"
+                } else {
+                    "Upgrade Talos, or delete the patch. To see whether an upgrade is planned:"
+                };
+                self.run(text, ichor("status", self.group.name))
             }
             Some(ConfigurationReason::RebootPending) => self.run(
                 "To reboot the machines that require it:",

@@ -369,3 +369,17 @@ fn a_release_that_learns_a_kind_changes_no_machine() {
     assert_eq!(machine.get("machine.sysctls", "a"), Value::Null);
     assert_eq!(machine.get("machine.sysctls", "c"), "former");
 }
+
+#[test]
+fn messages_name_a_misspelled_kind_and_a_guessed_secret() {
+    for (kind, fields, said) in [
+        ("FutureConfg", "a: b", "did you mean FutureConfig?"),
+        ("FutureConfig", "credential: b", "by the names of its keys"),
+    ] {
+        let parsed = allowed("p", &document(kind, fields), &["FutureConfig"]);
+        let error = parsed.entries.err().unwrap().to_string();
+        assert!(error.contains(said), "{error}");
+    }
+    let parsed = allowed("p", &document("FutureConfig", "a: b"), &["FutureConfig"]);
+    assert!(crate::wait_for_boot(&parsed.entries.unwrap()));
+}

@@ -9,7 +9,7 @@ use crate::risk::{covers, table};
 use crate::{Entry, schema};
 
 const PROTECTED: &str = "encryption identity serviceaccount";
-const CREDENTIALS: &str = "auth key pass secret token";
+const CREDENTIALS: &str = "auth cred key pass secret token";
 const DISKS: &str = "disk provisioning volume wipe";
 
 /// What the spec of a patch permits its text to have.

@@ -9,8 +9,10 @@ use std::time::Duration;
 use ichor_api::TalosOperation;
 use ichor_api::history::ChangeRecord;
 use ichor_diagnosis::objects::is_paused_by_user;
+use ichor_machine_config::{is_too_new, on_record};
+use ichor_text::printable;
 use ichor_text::shell::Command;
-use ichor_upgrade::undo::{Refusal, SpecEdit, Subject, Undo, plan};
+use ichor_upgrade::undo::{Refusal, Return, SpecEdit, Subject, Undo, plan};
 
 use self::requests::Requests;
 use super::select::{Chosen, previous};
@@ -144,6 +146,31 @@ pub async fn run(
     Ok(done)
 }
 
+/// The installer of an older Talos fails if the machine has a setting that this Talos lacks.
+fn check_patches(scene: &Scene, undo: &Undo) -> Result<(), Error> {
+    let Some(Return { version, machines }) = &undo.talos else {
+        return Ok(());
+    };
+    for machine in &scene.machines {
+        let name = name_of(&machine.metadata);
+        let mut recorded = on_record(machine).iter();
+        if machines.iter().any(|returning| returning.name == name)
+            && let Some(entry) = recorded.find(|entry| is_too_new(entry, &version.to_string()))
+        {
+            let refusal = format!(
+                "nothing was changed, because Talos {version} rejects a setting in {} that TalosConfigPatch {} has given {name}",
+                printable(&entry.map),
+                printable(&entry.patch)
+            );
+            return Err(Error::refused(refusal).hint(
+                "Repeat the undo when the machine no longer has the setting. To delete the patch:",
+                ichor("config delete-patch", &entry.patch),
+            ));
+        }
+    }
+    Ok(())
+}
+
 impl Run<'_> {
     fn plan(&self, scene: &Scene) -> Result<Undo, Error> {
         let current = self.change.map(|change| {
@@ -152,7 +179,9 @@ impl Run<'_> {
         });
         let subject = current.map_or(Subject::Spec, Subject::Change);
         let undo = plan(&scene.facts(), subject);
-        undo.map_err(|refusal| self.pause_first(self.refused(&refusal)))
+        let undo = undo.map_err(|refusal| self.refused(&refusal));
+        undo.and_then(|undo| check_patches(scene, &undo).map(|()| undo))
+            .map_err(|error| self.pause_first(error))
     }
 
     fn command(&self) -> Command {

@@ -321,12 +321,12 @@ async fn edit(
     present.extend(groups.iter().flat_map(|group| group.extensions.clone()));
     for group in groups {
         let version = selection.version(group.machines.first().copied())?;
-        let own = match verb {
+        let current = match verb {
             Verb::Add(_) => &group.extensions,
             Verb::Remove => &present,
         };
         let mut absent: Vec<&String> = args.names.iter().collect();
-        absent.retain(|typed| !own.iter().any(|name| is_named(name, typed)));
+        absent.retain(|typed| !current.iter().any(|name| is_named(name, typed)));
         let offered = if absent.is_empty() {
             Vec::new()
         } else {

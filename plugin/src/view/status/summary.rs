@@ -14,7 +14,7 @@ use ichor_diagnosis::{Finding, Group, State, Subject, findings};
 use ichor_rules::membership::may_be_member;
 use ichor_schedule::window::{self, Closed};
 use ichor_text::{abridged, count, printable};
-use ichor_upgrade::{Plan, Version, extensions};
+use ichor_upgrade::{Plan, Version, extensions, list_pins};
 use kube::api::ObjectMeta;
 
 use super::MATTERS;
@@ -43,7 +43,7 @@ pub(super) fn lines(
                     .unwrap_or("off, because spec.backup is not set".to_owned()),
             ),
         ]);
-        rows.extend(pins(cluster).map(|text| ("Pins", text)));
+        rows.extend(list_pins(cluster, &group.machines).map(|text| ("Pins", text)));
         let active = group.rollouts();
         rows.extend(active.filter_map(|o| {
             Some((
@@ -112,24 +112,6 @@ fn versions(group: &Group<'_>) -> String {
         }
     };
     Component::ALL.map(describe).join(", ")
-}
-
-/// Lists the pins, and marks those that are older than the cluster's version.
-fn pins(cluster: &TalosCluster) -> Option<String> {
-    let parse = |text: &str| text.parse::<Version>().ok();
-    let target = cluster.target_version(Component::Talos).and_then(parse);
-    let each = cluster.spec.talos.pins.iter().map(|pin| {
-        let is_older = parse(&pin.version) < target;
-        format!(
-            "{pin}{}",
-            if is_older {
-                " (older than the cluster)"
-            } else {
-                ""
-            }
-        )
-    });
-    each.reduce(|first, next| format!("{first}; {next}"))
 }
 
 /// The work that is planned or unfinished, each with the time that it waits for.

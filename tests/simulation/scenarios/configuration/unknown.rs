@@ -6,6 +6,7 @@ use serde_json::json;
 use super::fixture::{on_cluster, stays};
 use super::{delete, document, having, replace, until, until_not_applied, until_unpatched};
 use crate::api::resources::PATCH;
+use crate::api::text;
 use crate::clock;
 use crate::scenarios::steps::assert_mentions;
 use crate::world::Topology::{self, AllPurpose, Single};
@@ -53,6 +54,12 @@ fn a_second_machine_gets_the_document_only_after_a_healthy_boot() {
 
             let reboots = world.calls("Reboot").len();
             world.types("kubectl ichor reboot --pending").await;
+            clock::minutes(3).await;
+            assert_eq!(having(world, "mode: second"), canary);
+            for command in ["why", "status tcp/future"] {
+                let output = world.run_command(&format!("kubectl ichor {command}")).await;
+                assert!(!output.text().contains("reboot --pending"), "{output:?}");
+            }
             let has_spread = || having(world, "mode: second").len() == 3;
             world
                 .until(30, "all machines have the document", has_spread)
@@ -131,5 +138,34 @@ fn the_document_waits_for_a_newer_talos() {
         world.edit_cluster(json!({"talos": {"version": "v1.15.0"}}));
         until(world, "future", "RebootPending").await;
         assert_eq!(having(world, "mode: first"), ["cp-1"]);
+    });
+}
+
+#[test]
+fn a_pinned_worker_gets_the_document_only_with_a_newer_pin_whose_undo_needs_its_deletion() {
+    on_cluster(Single, 1, V1_14, async |world| {
+        let pin = async |version: &str| {
+            let line = format!("kubectl ichor upgrade --machine worker-1 --talos {version}");
+            world.types(&line).await;
+        };
+        pin("v1.14.1").await;
+        create(world, "worker", "first");
+        until_not_applied(world, "worker-1", "NeedsUpgrade").await;
+        let why = world.run_command("kubectl ichor why").await.text();
+        assert_mentions(&why, &["spec.talos.pins"]);
+        pin("v1.15.0").await;
+        until(world, "future", "RebootPending").await;
+
+        let history = &world.cluster()["status"]["upgrade"]["history"];
+        let undo = format!("kubectl ichor undo {}", text(&history[0]["operation"]));
+        let refusal = world.run_command(&undo).await;
+        assert_eq!(refusal.code, 3);
+        world
+            .types(refusal.stderr.lines().last().unwrap().trim())
+            .await;
+        clock::minutes(10).await;
+        world.types(&undo).await;
+        let is_back = || world.machine("worker-1").system().version == "v1.14.1";
+        world.until(30, "worker-1 is back", is_back).await;
     });
 }
