@@ -139,15 +139,14 @@ impl<'n> Decoder<'n> {
 
     fn refuse_unknown<T>(&mut self, what: &str, suggestion: &str) -> Option<T> {
         let (minor, name) = (schema::first_untested(), self.name());
-        let allowed = schema::suggest(&name, self.allowed.iter().map(String::as_str));
-        let is_typo = suggestion.is_empty() && !self.allowed.contains(&name);
-        let suggestion = if is_typo { &allowed } else { suggestion };
         let is_plain = name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'.');
         if self.mode != Mode::Patch || !suggestion.is_empty() || !is_plain || name.len() > 253 {
             return self.refuse(&format!("unknown {what}{suggestion}"));
         }
+        let others = self.allowed.iter().filter(|allowed| **allowed != name);
+        let similar = schema::suggest(&name, others.map(String::as_str));
         self.refuse(&format!(
-            "unknown {what} (for Talos 1.{minor} or later, add {name} to spec.allow)"
+            "unknown {what}{similar} (for Talos 1.{minor} or later, add {name} to spec.allow)"
         ))
     }
 

@@ -20,8 +20,8 @@ pub(super) fn resolve(
 ) -> Result<String, Error> {
     let mut found = known.to_vec();
     found.retain(|name| is_named(name, typed));
-    found.sort_unstable();
-    found.dedup();
+    let mut seen = std::collections::BTreeSet::new();
+    found.retain(|name| seen.insert(*name));
     match found[..] {
         [only] => Ok(only.to_owned()),
         [] => {
