@@ -1,7 +1,6 @@
 //! Runs procedures, and implements the steps that they share: lock, drain, send, settle, wait and block.
 
 mod backoff;
-mod blocked;
 pub mod clearance;
 pub mod drain;
 pub mod handover;
@@ -20,7 +19,6 @@ pub mod steps;
 pub(crate) mod view;
 pub mod virtual_ip;
 
-pub use blocked::Blocked;
 pub use own_pods::is_rescheduled;
 pub use share::Pool;
 use std::time::Duration;

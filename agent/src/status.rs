@@ -17,6 +17,7 @@ use ichor_api::common::set_condition;
 use ichor_api::config_patch::TalosConfigPatchStatus;
 use ichor_api::machine::TalosMachineStatus;
 use ichor_api::operation::TalosOperationStatus;
+use ichor_api::reason::Reason;
 use ichor_api::{Condition, ConditionStatus, TalosCluster, TalosClusterStatus};
 use ichor_k8s::Namespaced;
 use kube::Client;
@@ -139,9 +140,8 @@ fn can_retry_on(current: &TalosCluster, seen: &TalosCluster) -> bool {
 pub struct Conditions<'a>(pub &'a mut Vec<Condition>, pub Option<i64>);
 
 impl Conditions<'_> {
-    pub fn set(&mut self, type_: &str, value: ConditionStatus, reason: &str, message: &str) {
-        let now = time::now();
-        set_condition(self.0, type_, value, reason, message, self.1, now);
+    pub fn set(&mut self, type_: &str, is: ConditionStatus, why: impl Into<Reason>, text: &str) {
+        set_condition(self.0, type_, is, why.into(), text, self.1, time::now());
     }
 }
 

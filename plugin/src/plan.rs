@@ -26,100 +26,10 @@ use ichor_api::conditions::BlockedReason;
 use ichor_api::operation::NodeAction;
 use ichor_api::reason::Reason;
 use ichor_diagnosis::advice::Advice;
-use ichor_rules::{Check, Verdict};
+use ichor_rules::{Check, Rule, Verdict};
 use serde::Serialize;
 
 use crate::ui::error::exit;
-
-/// The name of the check of the Node's pods, which only the plan runs.
-pub const DRAIN: &str = "drain";
-/// The name of the check that reports the state of the removal itself.
-pub const REMOVAL: &str = "removal";
-/// The name of the check of the TalosCluster itself.
-pub const CLUSTER: &str = "cluster";
-
-/// The name of the check of the other control planes' pods.
-pub const CONTROL_PLANE: &str = "control-plane";
-
-/// The name of the check for an image that is installed but not booted.
-pub const INSTALLATION: &str = "installation";
-
-/// The name of the check for a hold after an etcd restore.
-pub const RESTORED: &str = "restored";
-/// The check that replicated storage can tolerate the loss of a machine.
-pub const STORAGE: &str = "storage";
-
-/// The result of one check, as printed by `plan -o json`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct PlanCheck {
-    /// The rule's name. `drain`, `removal` and `cluster` exist only in the plan.
-    pub rule: &'static str,
-    /// The result of the check.
-    pub verdict: Verdict,
-    /// The current value of the count that the rule checks.
-    pub before: Option<i64>,
-    /// The value of that count after the removal.
-    pub after: Option<i64>,
-    /// Describes the result, with the counts, and what to do.
-    pub message: String,
-    /// The condition reason that the agent reports while this check blocks.
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        serialize_with = "reason_name"
-    )]
-    pub reason: Option<BlockedReason>,
-}
-
-#[allow(
-    clippy::ref_option,
-    clippy::trivially_copy_pass_by_ref,
-    reason = "serde requires this signature"
-)]
-fn reason_name<S: serde::Serializer>(
-    reason: &Option<BlockedReason>,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    reason.map(BlockedReason::as_str).serialize(serializer)
-}
-
-impl From<Check> for PlanCheck {
-    fn from(check: Check) -> Self {
-        Self {
-            rule: check.rule.as_str(),
-            verdict: check.verdict,
-            before: check.before,
-            after: check.after,
-            message: check.message,
-            reason: check.reason,
-        }
-    }
-}
-
-impl PlanCheck {
-    /// Whether the check lets the action proceed.
-    pub fn passes(&self) -> bool {
-        self.verdict == Verdict::Proceed
-    }
-
-    /// Whether the check blocks only to keep the last worker or the only control plane running.
-    pub fn prevents_downtime(&self) -> bool {
-        // For etcd, `before` is the number of voters.
-        self.reason == Some(BlockedReason::LastWorker)
-            || (self.reason == Some(BlockedReason::EtcdUnhealthy) && self.before == Some(1))
-    }
-
-    /// Creates a result without counts, for a check that the plan evaluates itself.
-    pub fn own(rule: &'static str, verdict: Verdict, message: impl Into<String>) -> Self {
-        Self {
-            rule,
-            verdict,
-            before: None,
-            after: None,
-            message: message.into(),
-            reason: None,
-        }
-    }
-}
 
 /// A pod on the Node, and how a drain handles it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -158,7 +68,7 @@ pub struct Plan {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reset: Option<reset::Reset>,
     /// The result of each rule, in evaluation order.
-    pub checks: Vec<PlanCheck>,
+    pub checks: Vec<Check>,
     /// The pods on the machine's Node.
     pub pods: Vec<PlanPod>,
     /// The answer of the wipe check for each volume.
@@ -186,12 +96,7 @@ pub struct Plan {
 
 impl Plan {
     /// Creates a plan with the most severe verdict of `checks`.
-    pub fn new(
-        machine: &str,
-        checks: Vec<PlanCheck>,
-        pods: Vec<PlanPod>,
-        unseen: Vec<String>,
-    ) -> Self {
+    pub fn new(machine: &str, checks: Vec<Check>, pods: Vec<PlanPod>, unseen: Vec<String>) -> Self {
         Self {
             machine: machine.to_owned(),
             verdict: highest(&checks),
@@ -211,7 +116,7 @@ impl Plan {
 
     /// Returns the plan as if the check named `rule` had passed.
     #[must_use]
-    pub fn without(mut self, rule: &str) -> Self {
+    pub fn without(mut self, rule: Rule) -> Self {
         for check in &mut self.checks {
             if check.rule == rule {
                 check.verdict = Verdict::Proceed;
@@ -222,8 +127,8 @@ impl Plan {
     }
 
     /// Returns the blocking checks, most important first, without repeating a reason.
-    pub fn blocking(&self) -> Vec<&PlanCheck> {
-        let mut blocking: Vec<&PlanCheck> = self.checks.iter().filter(|c| !c.passes()).collect();
+    pub fn blocking(&self) -> Vec<&Check> {
+        let mut blocking: Vec<&Check> = self.checks.iter().filter(|c| !c.passes()).collect();
         blocking.sort_by_key(|check| {
             // Lost quorum takes priority over everything else.
             let lost = [BlockedReason::QuorumLost, BlockedReason::EtcdUnreachable];
@@ -259,7 +164,7 @@ fn exit_code(verdict: Verdict) -> u8 {
     }
 }
 
-fn highest(checks: &[PlanCheck]) -> Verdict {
+fn highest(checks: &[Check]) -> Verdict {
     let verdicts = checks.iter().map(|c| c.verdict);
     verdicts.max().unwrap_or(Verdict::Proceed)
 }

@@ -80,7 +80,7 @@ pub(crate) fn removal_condition(
         &mut machine.status.get_or_insert_default().conditions,
         REMOVAL,
         status,
-        reason,
+        ichor_api::reason::Reason::named(reason),
         message,
         None,
         ago(120).0,

@@ -108,7 +108,7 @@ fn a_paused_reboot_of_b68d1e0_resumes_at_the_next_machine() {
             let reported = |o: &TalosOperation| {
                 let mut conditions = o.status.iter().flat_map(|status| &status.conditions);
                 conditions
-                    .any(|c| c.reason == reason)
+                    .any(|c| c.reason.as_str() == reason)
                     .then_some(())
                     .ok_or(format!("{:?}", o.status))
             };

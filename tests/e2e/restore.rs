@@ -30,7 +30,7 @@ fn a_canceled_removal_is_held_after_a_restore() {
             assert_eq!(env.changing_calls(), [""; 0]);
             let machine = env.machine("worker-1").await;
             let removal = machine.condition("Removal");
-            let is_held = removal.is_some_and(|c| c.reason == "Restored");
+            let is_held = removal.is_some_and(|c| c.reason.as_str() == "Restored");
             is_held.then_some(()).ok_or(format!("{removal:?}"))
         })
         .await;

@@ -66,7 +66,7 @@ fn rebooted(env: &TestEnv) -> Vec<String> {
 async fn until(env: &TestEnv, name: &str, reason: &str, subject: &str) {
     let check = |operation: &TalosOperation| {
         let mut conditions = operation.status.iter().flat_map(|s| &s.conditions);
-        if conditions.any(|c| c.reason == reason && c.message.contains(subject))
+        if conditions.any(|c| c.reason.as_str() == reason && c.message.contains(subject))
             || operation.phase().is_over()
         {
             return Ok(operation.clone());
@@ -76,7 +76,7 @@ async fn until(env: &TestEnv, name: &str, reason: &str, subject: &str) {
     let found = env.history.operations.until(env, name, reason, check).await;
     let conditions = &found.status.as_ref().unwrap().conditions;
     assert!(
-        conditions.iter().any(|c| c.reason == reason),
+        conditions.iter().any(|c| c.reason.as_str() == reason),
         "{name} ended without {reason}: {conditions:?}"
     );
 }

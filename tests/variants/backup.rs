@@ -12,7 +12,10 @@ use ichor_api::conditions::FAILED;
 
 fn failure(status: &TalosOperationStatus) -> &str {
     let failed = find_condition(&status.conditions, FAILED);
-    &failed.unwrap_or_else(|| panic!("{status:?}")).reason
+    failed
+        .unwrap_or_else(|| panic!("{status:?}"))
+        .reason
+        .as_str()
 }
 
 #[test]

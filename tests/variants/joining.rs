@@ -11,7 +11,7 @@ use serde_json::json;
 async fn until_joining(env: &TestEnv, reason: &str) -> String {
     env.until_machine(&env.spare, &format!("be Joining/{reason}"), |m| {
         match m.condition(JOINING) {
-            Some(joining) if joining.reason == reason => Ok(joining.message.clone()),
+            Some(joining) if joining.reason.as_str() == reason => Ok(joining.message.clone()),
             other => Err(format!("{other:?}")),
         }
     })

@@ -82,7 +82,9 @@ fn objects_with_maximum_field_values_report_errors_and_can_be_deleted() {
         env.wait("the cluster to say why it stays", async || {
             let status = clusters.get(&of).await.unwrap().status.unwrap_or_default();
             match find_condition(&status.conditions, READY) {
-                Some(c) if c.reason == "CredentialsInvalid" && c.message.contains(&secret) => {
+                Some(c)
+                    if c.reason.as_str() == "CredentialsInvalid" && c.message.contains(&secret) =>
+                {
                     Ok(())
                 }
                 other => Err(format!("{other:?}")),

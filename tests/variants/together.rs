@@ -107,7 +107,7 @@ async fn reasons(client: &kube::Client) -> Result<Vec<(String, String)>, String>
         .map(|m| {
             let reason = m
                 .condition(REMOVAL)
-                .map(|c| c.reason.clone())
+                .map(|c| c.reason.to_string())
                 .unwrap_or_default();
             (m.metadata.name.unwrap_or_default(), reason)
         })

@@ -21,12 +21,14 @@ async fn kubectl(env: &TestEnv, code: i32, line: &str) -> String {
 async fn until(env: &TestEnv, reason: &str) -> String {
     let generation = env.cluster().await.metadata.generation;
     let check = |cluster: &TalosCluster| match cluster.up_to_date() {
-        Some(c) if c.reason == reason && c.observed_generation == generation => Ok(cluster
-            .upgrade_status()
-            .unwrap()
-            .operation
-            .clone()
-            .unwrap_or_default()),
+        Some(c) if c.reason.as_str() == reason && c.observed_generation == generation => {
+            Ok(cluster
+                .upgrade_status()
+                .unwrap()
+                .operation
+                .clone()
+                .unwrap_or_default())
+        }
         other => Err(format!("{other:?}")),
     };
     env.history

@@ -58,7 +58,7 @@ fn skips_broken_machine(request: &Request) -> bool {
         machine.phase != OperationPhase::Complete
             && (machine.boot_id.is_some()
                 || machine.retried
-                || machine.reason == "ComingBack"
+                || machine.reason == ichor_api::reason::Reason::ComingBack
                 || (old.kubernetes_target().is_some() && machine.started_at.is_some()))
             && new.skips(&machine.name)
             && !old.skips(&machine.name)

@@ -306,11 +306,11 @@ fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
         ),
     };
     let all = &mut status.conditions;
-    Conditions(all, generation).set(TRANSITIONING, transition, reason.as_str(), &message);
+    Conditions(all, generation).set(TRANSITIONING, transition, reason, &message);
 
     let (healthy, reason, message) = health(status, facts, members);
     let all = &mut status.conditions;
-    Conditions(all, generation).set(HEALTHY, healthy, reason.as_str(), &message);
+    Conditions(all, generation).set(HEALTHY, healthy, reason, &message);
     let (ready, reason, message) = if let Some(why) = facts.credentials {
         (
             ConditionStatus::False,
@@ -347,7 +347,7 @@ fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
         )
     };
     let all = &mut status.conditions;
-    Conditions(all, generation).set(READY, ready, reason.as_str(), &message);
+    Conditions(all, generation).set(READY, ready, reason, &message);
 }
 
 fn etcd_status(

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{FAILED, NOT_ACTED_ON, PROGRESSING};
+use ichor_api::conditions::{FAILED, PROGRESSING};
 use ichor_api::operation::{OperationPhase, RESTORE_REFUSAL};
 use ichor_api::reason::Reason;
 use ichor_api::{TalosOperation, names};
@@ -51,7 +51,7 @@ fn why_declined(operation: &TalosOperation) -> Option<&'static str> {
         );
     }
     let progressing = find_condition(&operation.status.as_ref()?.conditions, PROGRESSING)?;
-    (progressing.reason == NOT_ACTED_ON).then_some(
+    (progressing.reason == Reason::NotActedOn).then_some(
         "the operation was not run, because an earlier release of Ichor declined it. Create a new operation if it is still needed",
     )
 }
@@ -59,7 +59,7 @@ fn why_declined(operation: &TalosOperation) -> Option<&'static str> {
 fn was_declined(operation: &TalosOperation) -> bool {
     let status = operation.status.as_ref();
     let failed = status.and_then(|status| find_condition(&status.conditions, FAILED));
-    failed.is_some_and(|failed| failed.reason == NOT_ACTED_ON)
+    failed.is_some_and(|failed| failed.reason == Reason::NotActedOn)
 }
 
 /// Fails the operation, so that no later release starts it.
@@ -70,13 +70,7 @@ async fn decline(
     message: &str,
 ) -> Result<Option<Duration>, PassError> {
     let written = write(&ctx.client, operation, |status| {
-        rollout::describe(
-            status,
-            operation,
-            OperationPhase::Failed,
-            reason.as_str(),
-            message,
-        );
+        rollout::describe(status, operation, OperationPhase::Failed, reason, message);
         status.operation = operation.spec.operation().map(str::to_owned);
         status.finished_at = Some(Time(time::now()));
     });

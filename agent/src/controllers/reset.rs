@@ -98,14 +98,10 @@ async fn advance(
                 Ok(_) => return Box::pin(start(ctx, operation, machine, request)).await,
                 Err(hold @ Hold::Observed(_)) => Report::new(
                     OperationPhase::Failed,
-                    hold.reason().as_str(),
+                    hold.reason(),
                     format!("{name} was not reset, because {hold}"),
                 ),
-                Err(hold) => Report::new(
-                    OperationPhase::Pending,
-                    hold.reason().as_str(),
-                    hold.to_string(),
-                ),
+                Err(hold) => Report::new(OperationPhase::Pending, hold.reason(), hold.to_string()),
             }
         }
     };
@@ -159,7 +155,7 @@ async fn publish(
         events::operation_ended(ctx, machine, operation, phase, message).await;
     }
     write(&ctx.client, operation, |status| {
-        rollout::describe(status, operation, phase, &report.reason, message);
+        rollout::describe(status, operation, phase, report.reason, message);
         // The removal keeps its own hold and timer.
         let awaits_admission = status.admission.is_none() && !phase.is_over();
         let since = operation

@@ -1,5 +1,6 @@
 //! What a procedure needs from the rollout that runs it on one machine.
 
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::{NodeOperation, OperationPhase};
 use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
@@ -9,7 +10,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::pull::Pull;
 use super::state::Slot;
-use crate::engine::Blocked;
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::timers::Timers;
@@ -62,17 +62,17 @@ pub trait Rollout: Send + Sync {
         &self,
         ctx: &Context,
         subject: Subject<'_>,
-    ) -> Result<Result<(), Blocked>, PassError>;
+    ) -> Result<Result<(), Obstacle>, PassError>;
 
     /// Checks replicated storage for an operation on one machine whose Node is Ready.
     async fn before_single(
         &self,
         managed: &kube::Client,
         subject: Subject<'_>,
-    ) -> Result<(), Blocked>;
+    ) -> Result<(), Obstacle>;
 
     /// Checks the gates again if the drain has taken long.
-    async fn after_drain(&self, ctx: &Context, subject: Subject<'_>) -> Result<(), Blocked>;
+    async fn after_drain(&self, ctx: &Context, subject: Subject<'_>) -> Result<(), Obstacle>;
 
     /// Why a machine that has started must be uncordoned and wait again, if it must.
     async fn gives_way(

@@ -172,7 +172,7 @@ fn is_unblocked(
         BackupRequired, Downgrade, IchorUpgraded, MachineSkipped, MinorSkipped, UnknownVersion,
     };
     let reported = cluster.condition(UP_TO_DATE);
-    match reported.and_then(|c| UpgradeReason::parse(&c.reason)) {
+    match reported.and_then(|c| UpgradeReason::of(c.reason)) {
         Some(MinorSkipped) if plan.talos_is_independent => true,
         Some(reason @ (UnknownVersion | BackupRequired | Downgrade | MinorSkipped)) => {
             plan.blockers.iter().all(|b| b.reason != reason)

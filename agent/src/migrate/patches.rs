@@ -30,7 +30,7 @@ pub fn mark_as_current(conditions: &mut Vec<Condition>, generation: Option<i64>)
         conditions,
         LEGACY_RULES,
         ConditionStatus::False,
-        LegacyRulesReason::TalosRules.as_str(),
+        LegacyRulesReason::TalosRules.into(),
         "the patch is read as Talos reads it",
         generation,
         time::now(),
@@ -82,7 +82,7 @@ pub fn has_old_status(patch: &TalosConfigPatch) -> bool {
 }
 
 fn is_declined(ready: &Condition) -> bool {
-    match PatchReason::parse(&ready.reason) {
+    match PatchReason::of(ready.reason) {
         Some(PatchReason::NotActedOn) => true,
         Some(PatchReason::Unusable) => REJECTIONS.iter().any(|part| ready.message.contains(part)),
         _ => false,
@@ -100,7 +100,7 @@ async fn inactivity(
         || has_other_meaning(ctx, patch).await?;
     Ok(is_inactive.then_some(InactivePatch {
         generation: patch.metadata.generation.unwrap_or_default(),
-        never_applied: ready.is_some_and(|c| c.reason == PatchReason::NotActedOn.as_str()),
+        never_applied: ready.is_some_and(|c| c.reason == PatchReason::NotActedOn),
     }))
 }
 

@@ -28,6 +28,12 @@ pub enum ComponentError {
     Missing(Component),
 }
 
+impl From<ComponentError> for ichor_api::obstacle::Obstacle {
+    fn from(error: ComponentError) -> Self {
+        Self::preflight(error)
+    }
+}
+
 /// The image of each enabled component, including those that the configuration omits.
 pub async fn enabled(talos: &TalosClient) -> Result<Images, ComponentError> {
     let images =

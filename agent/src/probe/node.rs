@@ -1,6 +1,7 @@
 //! Reads a machine's Node and reports its state in the `NodeReady` and `Schedulable` conditions.
 
 use ichor_api::conditions::{NODE_READY, NodeReadyReason, SCHEDULABLE, SchedulableReason};
+use ichor_api::reason::Reason;
 use ichor_api::{Condition, TalosCluster, names};
 pub use ichor_k8s::conditions::is_ready;
 use ichor_k8s::reader::ReadError;
@@ -85,7 +86,7 @@ pub(crate) fn set_conditions(
         } else {
             (KubeletNotReady, "the Node is not Ready or does not exist")
         };
-        (ready, reason.as_str(), message)
+        (ready, Reason::from(reason), message)
     });
     let schedulable = schedulable.map(|reason| {
         let message = match reason {
@@ -98,7 +99,7 @@ pub(crate) fn set_conditions(
         };
         (
             reason == SchedulableReason::AcceptsPods,
-            reason.as_str(),
+            Reason::from(reason),
             message,
         )
     });

@@ -76,7 +76,7 @@ pub async fn abort(
     let Some(joining) = machine.condition(JOINING) else {
         return Ok(None);
     };
-    let sending = joining.reason == JoiningReason::Sending.as_str();
+    let sending = joining.reason == JoiningReason::Sending;
     if (sending || was_configured(machine)) && machine.identity().node_id.is_none() {
         let now = ctx.clock.now();
         let waited = run.state.starting.note(&(), true, now);
@@ -96,7 +96,7 @@ pub async fn abort(
 pub fn has_sent_configuration(status: &TalosMachineStatus) -> bool {
     use JoiningReason::{CatchingUp, Sending, Starting, TakesLong};
     let reason =
-        find_condition(&status.conditions, JOINING).and_then(|c| JoiningReason::parse(&c.reason));
+        find_condition(&status.conditions, JOINING).and_then(|c| JoiningReason::of(c.reason));
     status
         .intent
         .as_ref()

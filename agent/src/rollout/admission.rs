@@ -1,6 +1,7 @@
 //! Reads what the gates need, asks `ichor_rollout` whether a machine may start, and words its waits.
 
 use ichor_api::conditions::BlockedReason;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::reason::Reason;
 use ichor_api::recovery::Recovery;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
@@ -14,7 +15,6 @@ use super::gates;
 use super::progress::{self, is_active};
 use super::stages::Stages;
 use super::survey::{Reads, Survey, unreadable};
-use crate::engine::Blocked;
 use crate::probe::workloads::Pods;
 use crate::probe::{health, recovery};
 use crate::runtime::context::Context;
@@ -38,7 +38,7 @@ impl<'a> Admission<'a> {
         cluster: &'a TalosCluster,
         request: Request<'a>,
         reads: Reads,
-    ) -> Result<Self, Blocked> {
+    ) -> Result<Self, Obstacle> {
         let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
         let mut survey = Survey::watched(ctx, &namespace, &name);
         let managed = survey
@@ -64,7 +64,7 @@ impl<'a> Admission<'a> {
         stages: &dyn Stages,
         operation: &TalosOperation,
         at: usize,
-    ) -> Result<Purpose, Blocked> {
+    ) -> Result<Purpose, Obstacle> {
         // Each machine heeds other losses, which are read together with the storage.
         (self.survey.live.rival, self.survey.live.storage) = (None, None);
         let (ctx, cluster, mut fleet) = (self.ctx, self.cluster, self.fleet());
@@ -114,7 +114,7 @@ impl<'a> Admission<'a> {
         &mut self,
         at: usize,
         assess: impl Fn(&Fleet) -> Assessment,
-    ) -> Result<Purpose, Blocked> {
+    ) -> Result<Purpose, Obstacle> {
         loop {
             let fleet = self.fleet();
             let Assessment {
@@ -140,13 +140,13 @@ impl<'a> Admission<'a> {
         }
     }
 
-    async fn read_nodes(&mut self) -> Result<(), Blocked> {
+    async fn read_nodes(&mut self) -> Result<(), Obstacle> {
         let direct = Self::read(self.ctx, self.cluster, self.request, Reads::Direct);
         self.survey = Box::pin(direct).await?.survey;
         Ok(())
     }
 
-    async fn read_health(&mut self, fleet: &Fleet, at: usize) -> Result<(), Blocked> {
+    async fn read_health(&mut self, fleet: &Fleet, at: usize) -> Result<(), Obstacle> {
         let (managed, cluster) = (&self.managed, self.cluster);
         let checks = fleet
             .applies(Gate::HealthChecks, at)
@@ -169,7 +169,7 @@ impl<'a> Admission<'a> {
         &self,
         fleet: &Fleet,
         at: usize,
-    ) -> Result<Vec<(String, Box<Recovery>)>, Blocked> {
+    ) -> Result<Vec<(String, Box<Recovery>)>, Obstacle> {
         let mut records = Vec::new();
         for (age, other) in fleet.heeded(at).into_iter().enumerate() {
             let facts = &fleet.machines[other];
@@ -202,7 +202,7 @@ pub fn check_time(
     operation: &TalosOperation,
     cluster: &TalosCluster,
     survey: &Survey,
-) -> Result<(), Blocked> {
+) -> Result<(), Obstacle> {
     let fleet = survey.fleet(Request::Stored(operation), Some(cluster));
     let Some(closed) = fleet.closed.clone() else {
         return Ok(());
@@ -218,8 +218,8 @@ pub fn check_time(
 }
 
 /// The reason and message for a wait of `operation`, or else of a patch.
-pub fn refusal(operation: Option<&TalosOperation>, wait: &Wait) -> Blocked {
-    let mut blocked = Blocked::from(wait);
+pub fn refusal(operation: Option<&TalosOperation>, wait: &Wait) -> Obstacle {
+    let mut blocked = Obstacle::from(wait);
     let Some(operation) = operation else {
         if matches!(blocked.reason, Reason::Queued | Reason::Delay) {
             blocked.reason = Reason::Waiting;
@@ -233,10 +233,10 @@ pub fn refusal(operation: Option<&TalosOperation>, wait: &Wait) -> Blocked {
 }
 
 /// A drain that was still blocked at the end of two windows needs a person.
-fn missed_windows(operation: &TalosOperation, closed: Blocked) -> Blocked {
+fn missed_windows(operation: &TalosOperation, closed: Obstacle) -> Obstacle {
     let mut entries = operation.entries().iter();
     match entries.find(|m| !m.phase.is_over() && m.missed_windows >= Some(2)) {
-        Some(machine) if closed.reason == Reason::WindowClosed => Blocked::new(
+        Some(machine) if closed.reason == Reason::WindowClosed => Obstacle::new(
             BlockedReason::DrainFailed,
             format!(
                 "the drain of {} was blocked when the last maintenance windows closed; {}",

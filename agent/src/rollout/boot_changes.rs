@@ -44,7 +44,7 @@ const MACHINE_LIMIT: usize = 256;
 pub fn awaits_staging(ctx: &Context, machine: &TalosMachine) -> bool {
     let is_staging = |operation: &TalosOperation| {
         let mut entries = operation.entries().iter();
-        let staging = ichor_api::reason::Reason::Staging.as_str();
+        let staging = ichor_api::reason::Reason::Staging;
         !operation.phase().is_over() && entries.any(|entry| entry.reason == staging)
     };
     machine.waits_for_boot() && ctx.operations_around(machine).iter().any(|o| is_staging(o))

@@ -261,7 +261,7 @@ fn wake_queue(ctx: &Context, matches: &Table<LastMatch>, namespace: &str, cluste
             && machine.spec.cluster_ref.name == cluster
             && machine.is(READY)
             && let Some(applied) = machine.condition(CONFIG_APPLIED)
-            && applied.reason == ConfigurationReason::Waiting.as_str()
+            && applied.reason == ConfigurationReason::Waiting
         {
             let is_idle = !on_record(&machine).iter().any(ConfigurationEntry::is_open);
             // New changes need the lock, and its release wakes the queue again.

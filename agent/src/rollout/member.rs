@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use ichor_api::kubernetes::KubernetesStep;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase::Running;
 use ichor_api::operation::{NodeAction, NodeOperation, TalosOperationStatus};
 use ichor_api::{TalosMachine, TalosOperation};
@@ -16,7 +17,6 @@ use super::state::OperationState;
 use super::survey::Reads;
 use super::survey::unreadable;
 use super::{boot_changes, gates, ledger, paused_drain, skips};
-use crate::engine::Blocked;
 use crate::engine::pull::Pull;
 use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Progress, Rollout, Subject};
@@ -111,7 +111,7 @@ impl Rollout for OperationState {
         &self,
         ctx: &Context,
         subject: Subject<'_>,
-    ) -> Result<Result<(), Blocked>, PassError> {
+    ) -> Result<Result<(), Obstacle>, PassError> {
         let Subject {
             operation, name, ..
         } = subject;
@@ -122,7 +122,9 @@ impl Rollout for OperationState {
         let is_installed = subject
             .machine
             .is_some_and(|m| m.pending_installation().is_some());
-        if let Some(held) = Blocked::after_migration(cluster, operation).filter(|_| !is_installed) {
+        if let Some(held) =
+            crate::safeguards::mode::after_migration(cluster, operation).filter(|_| !is_installed)
+        {
             return Ok(Err(held));
         }
         let (reason, message) = match operation.kubernetes_target() {
@@ -147,7 +149,7 @@ impl Rollout for OperationState {
                     .map_err(|e| unreadable(&e))?,
                 None => Vec::new(),
             };
-            Ok::<_, Blocked>((admission, workloads))
+            Ok::<_, Obstacle>((admission, workloads))
         };
         let (admission, workloads) = match checked.await {
             Ok(checked) => checked,
@@ -180,7 +182,7 @@ impl Rollout for OperationState {
         &self,
         managed: &kube::Client,
         subject: Subject<'_>,
-    ) -> Result<(), Blocked> {
+    ) -> Result<(), Obstacle> {
         let operation = subject.operation;
         let found = subject.cluster.zip(subject.machine);
         let Some((cluster, machine)) = found.filter(|_| storage::is_awaited_by(operation)) else {
@@ -192,10 +194,10 @@ impl Rollout for OperationState {
         );
         let failing = Box::pin(health::failures(managed, cluster));
         let wait = storage::for_single(stores, cluster, operation, &machine, failing).await;
-        wait.map_or(Ok(()), |wait| Err(Blocked::from(&wait)))
+        wait.map_or(Ok(()), |wait| Err(Obstacle::from(&wait)))
     }
 
-    async fn after_drain(&self, ctx: &Context, subject: Subject<'_>) -> Result<(), Blocked> {
+    async fn after_drain(&self, ctx: &Context, subject: Subject<'_>) -> Result<(), Obstacle> {
         let (operation, target) = (subject.operation, self.targets.get(subject.name));
         let (Some(cluster), Some(machine), Some(at)) =
             (subject.cluster, subject.machine, position(subject))
@@ -285,7 +287,7 @@ impl Rollout for OperationState {
             return write(&ctx.client, operation, |status| {
                 status
                     .obstacle
-                    .take_if(|obstacle| obstacle.reason != new.reason.as_str());
+                    .take_if(|obstacle| obstacle.reason != new.reason);
                 apply(status, subject, new);
             })
             .await;

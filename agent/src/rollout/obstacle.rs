@@ -8,31 +8,31 @@ use ichor_rollout::Gate;
 
 use super::admission::Admission;
 use super::survey::Reads;
-use crate::engine::Blocked;
 use crate::runtime::context::Context;
+use crate::runtime::time::stamp;
 
 /// The value of `status.obstacle`. `refusal` is why the next machine cannot start now.
 pub async fn find(
     ctx: &Context,
     operation: &TalosOperation,
     cluster: &TalosCluster,
-    refusal: Option<&Blocked>,
+    refusal: Option<&Obstacle>,
 ) -> Option<Box<Obstacle>> {
     let stored = operation.obstacle();
     if let Some(gate) = refusal.filter(|refusal| is_gate(refusal)) {
-        return gate.obstacle(stored);
+        return gate.record(stored, stamp());
     }
     let stored = stored?;
     let remains = match refusal.map(|refusal| refusal.reason) {
         // The gate lets each retry of the backup through.
-        _ if stored.reason == Reason::BackupUnavailable.as_str() => {
+        _ if stored.reason == Reason::BackupUnavailable => {
             cluster.requires_upgrade_backup()
                 && cluster
                     .last_backup()
-                    .is_none_or(|last| last.taken_at < stored.since)
+                    .is_none_or(|last| Some(&last.taken_at) < stored.since.as_ref())
         }
         Some(Reason::WindowClosed) => match recheck(ctx, operation, cluster).await.err()? {
-            gate if is_gate(&gate) => return gate.obstacle(Some(stored)),
+            gate if is_gate(&gate) => return gate.record(Some(stored), stamp()),
             _ => true,
         },
         // These checks come before the gates, and a restarted agent repeats them.
@@ -42,7 +42,7 @@ pub async fn find(
     remains.then(|| Box::new(stored.clone()))
 }
 
-fn is_gate(refusal: &Blocked) -> bool {
+fn is_gate(refusal: &Obstacle) -> bool {
     matches!(
         refusal.reason.remedy(),
         Some(Remedy::FixGate | Remedy::AllowDowntime)
@@ -54,7 +54,7 @@ async fn recheck(
     ctx: &Context,
     operation: &TalosOperation,
     cluster: &TalosCluster,
-) -> Result<(), Blocked> {
+) -> Result<(), Obstacle> {
     let mut admission =
         Admission::read(ctx, cluster, Request::Stored(operation), Reads::Cached).await?;
     match admission.fleet().candidates().pop() {

@@ -1,11 +1,11 @@
 //! Lets a better suited machine try a patch first. The wait for each other machine is bounded.
 
 use ichor_api::TalosMachine;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::reason::Reason;
 use ichor_fleet::patch::Patching;
 use kube::ResourceExt as _;
 
-use crate::engine::Blocked;
 use crate::probe::{node_name, pod_network};
 use crate::procedures::configure::is_in_progress;
 use crate::runtime::context::Context;
@@ -15,7 +15,7 @@ pub(super) async fn check(
     patching: Patching<'_>,
     machine: &TalosMachine,
     entries: &[String],
-) -> Result<(), Blocked> {
+) -> Result<(), Obstacle> {
     // The other machines wait for an open entry.
     if is_in_progress(machine) {
         return Ok(());
@@ -42,5 +42,5 @@ pub(super) async fn check(
         return Ok(());
     }
     let message = format!("waiting for {first}, because {cause}");
-    Err(Blocked::new(Reason::Waiting, message))
+    Err(Obstacle::new(Reason::Waiting, message))
 }

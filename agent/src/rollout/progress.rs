@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ichor_api::conditions::{PROGRESSING, RolloutReason};
 use ichor_api::migration::RULES_VERSION;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::upgrade::UpgradeRequest;
@@ -13,12 +14,11 @@ use ichor_rules::deletion::list;
 use ichor_text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::engine::Blocked;
 use crate::engine::rollout::Progress;
 use crate::runtime::time;
 use crate::runtime::time::{deadline, elapsed, minutes};
 use crate::status::Conditions;
-use ichor_api::reason::{Reason, is_obstacle};
+use ichor_api::reason::Reason;
 
 pub fn pending(name: String) -> OperationMachine {
     OperationMachine {
@@ -37,7 +37,7 @@ pub fn awaits_recovery(operation: &TalosOperation, entry: &OperationMachine) -> 
     operation.is_automatic()
         && !operation.is_being_deleted()
         && entry.phase == Paused
-        && entry.reason == Reason::ComponentNotReady.as_str()
+        && entry.reason == Reason::ComponentNotReady
 }
 
 /// Whether an unfinished operation still needs its cordon on `machine`.
@@ -72,7 +72,7 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     let is_at_gate = status
         .conditions
         .iter()
-        .any(|c| RolloutReason::parse(&c.reason).is_some());
+        .any(|c| RolloutReason::of(c.reason).is_some());
     let now = Time(time::now());
     status.operation = operation.spec.operation().map(str::to_owned);
     let machines = &mut status.machines;
@@ -85,7 +85,7 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     if is_rollout
         && phase == Pending
         && machine.phase == Pending
-        && machine.reason == reason.as_str()
+        && machine.reason == reason
         && machine.message == new.message
         && (machine.blocked_since.is_some() || is_at_gate)
     {
@@ -102,9 +102,9 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     let since = machine
         .reason_since
         .take()
-        .filter(|_| machine.reason == reason.as_str());
+        .filter(|_| machine.reason == reason);
     machine.reason_since = reason.bound().map(|_| since.unwrap_or_else(|| now.clone()));
-    reason.as_str().clone_into(&mut machine.reason);
+    machine.reason = reason;
 
     // Automatic work needs no consent to continue once the cause of its pause is gone.
     let pauses_rollout = has_failed || (has_recovered && !operation.is_automatic());
@@ -135,7 +135,7 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
         machine.recovered_at.get_or_insert(now.clone());
     }
     if is_rollout {
-        note_blocked(&mut machine.blocked_since, phase, reason.as_str());
+        note_blocked(&mut machine.blocked_since, phase, reason);
     }
     let has_failures = machines.iter().any(|m| matches!(m.phase, Paused | Failed));
     if was_paused && phase == Complete && operation.is_automatic() && !has_failures {
@@ -146,13 +146,13 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
 
     if !is_rollout {
         status.finished_at = phase.is_over().then_some(now);
-        describe(status, operation, phase, reason.as_str(), message);
+        describe(status, operation, phase, reason, message);
     } else if pauses && !machines.iter().all(|m| m.phase.is_over()) {
         describe(
             status,
             operation,
             Paused,
-            reason.as_str(),
+            reason,
             &format!("{name}: {message}"),
         );
     } else {
@@ -164,10 +164,10 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
 pub fn note_refusal(
     status: &mut TalosOperationStatus,
     operation: &TalosOperation,
-    refusal: &Blocked,
+    refusal: &Obstacle,
     limit: Duration,
 ) {
-    if !counts_as_blocked(refusal.reason.as_str()) || operation.is_automatic() {
+    if !counts_as_blocked(refusal.reason) || operation.is_automatic() {
         return restart_waits(status);
     }
     let Some(next) = status.machines.iter_mut().find(|m| m.phase == Pending) else {
@@ -179,7 +179,7 @@ pub fn note_refusal(
             minutes(limit),
             refusal.message
         );
-        describe(status, operation, Paused, refusal.reason.as_str(), &message);
+        describe(status, operation, Paused, refusal.reason, &message);
     }
 }
 
@@ -193,7 +193,7 @@ fn restart_waits(status: &mut TalosOperationStatus) {
 pub fn summarize(
     status: &mut TalosOperationStatus,
     operation: &TalosOperation,
-    next: Option<&Blocked>,
+    next: Option<&Obstacle>,
 ) {
     // The failure stays visible until it is resumed.
     if status.hold.is_some() {
@@ -210,17 +210,17 @@ pub fn summarize(
     }
     let machines = &status.machines;
     // A blocked repair explains an exhausted limit, but must not hide a gate.
-    let gate = next.and_then(|next| RolloutReason::parse(next.reason.as_str()));
+    let gate = next.and_then(|next| RolloutReason::of(next.reason));
     let is_gated = gate.is_some_and(|reason| reason != RolloutReason::MaxUnavailable);
     let current = machines
         .iter()
-        .filter(|m| !m.phase.is_over() && !m.reason.is_empty())
+        .filter(|m| !m.phase.is_over() && !m.reason.is_unset())
         .min_by_key(|m| (m.phase != Running, m.blocked_since.is_none()));
     let (phase, reason, message) = if requests::is_pause_requested(operation) {
         let message = "the rollout was paused by a user".to_owned();
-        (Paused, RolloutReason::RolloutPaused.as_str(), message)
+        (Paused, Reason::RolloutPaused, message)
     } else if let Some(machine) = current.filter(|_| in_flight > 0 || !is_gated) {
-        let phase = if in_flight > 0 || machine.reason == Reason::Staging.as_str() {
+        let phase = if in_flight > 0 || machine.reason == Reason::Staging {
             Running
         } else {
             Pending
@@ -231,14 +231,14 @@ pub fn summarize(
             String::new()
         };
         // A backup concerns the whole cluster, although one machine's start requests it.
-        let message = if machine.reason == Reason::BackingUp.as_str() {
+        let message = if machine.reason == Reason::BackingUp {
             machine.message.clone()
         } else {
             format!("{others}{}: {}", machine.name, machine.message)
         };
-        (phase, machine.reason.as_str(), message)
+        (phase, machine.reason, message)
     } else if let Some(next) = next {
-        (Pending, next.reason.as_str(), next.message.clone())
+        (Pending, next.reason, next.message.clone())
     } else {
         let phase = if status.started_at.is_some() {
             Running
@@ -247,16 +247,15 @@ pub fn summarize(
         };
         (
             phase,
-            phase.as_str(),
+            phase.into(),
             "checking the remaining machines".to_owned(),
         )
     };
-    let reason = reason.to_owned();
     let blocked_since = machines
         .iter()
         .filter_map(|m| m.blocked_since.clone())
         .min();
-    describe(status, operation, phase, &reason, &message);
+    describe(status, operation, phase, reason, &message);
     (status.hold, status.blocked_since) = (None, blocked_since);
 }
 
@@ -302,10 +301,10 @@ pub fn finish(
     }
     status.obstacle = None;
     status.finished_at = Some(Time(time::now()));
-    describe(status, operation, phase, phase.as_str(), &message);
+    describe(status, operation, phase, phase, &message);
 }
 
-fn note_blocked(since: &mut Option<Time>, phase: OperationPhase, reason: &str) {
+fn note_blocked(since: &mut Option<Time>, phase: OperationPhase, reason: Reason) {
     if phase != Paused && counts_as_blocked(reason) {
         since.get_or_insert(deadline(Duration::ZERO));
     } else {
@@ -318,10 +317,10 @@ pub(crate) fn describe(
     status: &mut TalosOperationStatus,
     operation: &TalosOperation,
     phase: OperationPhase,
-    reason: &str,
+    reason: impl Into<Reason>,
     message: &str,
 ) {
-    let now = time::now();
+    let (now, reason) = (time::now(), reason.into());
     status.hold = match phase {
         // Each pause has its own token, so one resume releases only one pause.
         OperationPhase::Paused => Some(now.to_string()),
@@ -345,11 +344,7 @@ pub(crate) fn describe(
 }
 
 /// Whether time with this reason counts towards the pause. Waiting for a turn does not.
-fn counts_as_blocked(reason: &str) -> bool {
+fn counts_as_blocked(reason: Reason) -> bool {
     // The holds after a restore and after a migration ask for consent themselves.
-    is_obstacle(reason)
-        && !matches!(
-            Reason::parse(reason),
-            Some(Reason::Restored | Reason::IchorUpgraded)
-        )
+    reason.is_obstacle() && !matches!(reason, Reason::Restored | Reason::IchorUpgraded)
 }

@@ -1,6 +1,6 @@
 //! Connects the configuration of one machine to the rollout's rules.
 
-use ichor_api::reason::is_obstacle;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_fleet::Request;
 use ichor_fleet::patch::{Patching, is_open};
@@ -9,7 +9,6 @@ use kube::ResourceExt as _;
 
 use super::admission::{Admission, refusal};
 use super::survey::{Reads, Survey};
-use crate::engine::Blocked;
 use crate::error::PassError;
 use crate::procedures::configure::Order;
 use crate::runtime::context::Context;
@@ -27,7 +26,7 @@ impl Order for CanaryFirst {
         machine: &TalosMachine,
         all: &[&TalosMachine],
         entries: &[String],
-    ) -> Result<(), Blocked> {
+    ) -> Result<(), Obstacle> {
         let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
         let start = Box::pin(super::start::verified(ctx, &cluster.metadata, cluster)).await;
         let start = start.map_err(|error| super::survey::unreadable(&error))?;
@@ -61,7 +60,7 @@ impl Order for CanaryFirst {
         // A closed window must not hide the check that kept the change from starting while it was open.
         let stored = machine.configuration_obstacle();
         if closed.gate() == Gate::Window
-            && stored.is_some_and(|stored| is_obstacle(&stored.reason))
+            && stored.is_some_and(|stored| stored.reason.is_obstacle())
             && let Err(blocked) = gated.await
             && blocked.reason.remedy().is_some()
         {

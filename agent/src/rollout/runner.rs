@@ -22,7 +22,6 @@ use super::progress::{self, is_active};
 use super::state::OperationState;
 use super::survey::{Reads, Survey};
 use super::{cancel, ledger, obstacle, paused_drain, skips};
-use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
 use crate::engine::rollout::Subject;
@@ -62,7 +61,7 @@ struct Runner<'c> {
 struct Proposal {
     machines: Vec<String>,
     /// Why the next machine cannot start.
-    refusal: Option<Blocked>,
+    refusal: Option<Obstacle>,
     obstacle: Option<Box<Obstacle>>,
     /// The machines whose evicted workloads are no longer awaited.
     recovered: Vec<String>,
@@ -344,14 +343,14 @@ impl<'c> Runner<'c> {
                     }
                     // A sole control plane may stage only while it has a reason, so that survives a yield to its own staging.
                     let reason = proposal.refusal.as_ref().map(|refusal| refusal.reason);
-                    let is_staging = machine.reason == Reason::Staging.as_str()
-                        && reason == Some(Reason::Yielded);
+                    let is_staging =
+                        machine.reason == Reason::Staging && reason == Some(Reason::Yielded);
                     if machine.phase == Pending
                         && !is_staging
                         && !wanted.contains(&machine.name)
                         && !self.is_running(&machine.name)
                     {
-                        machine.reason.clear();
+                        machine.reason = Reason::Unset;
                         machine.message.clear();
                     }
                 }
@@ -493,8 +492,10 @@ async fn propose(
         return proposal;
     };
     let to_boot = next_to_boot(operation, cluster, |name| survey.machine(name));
-    let observed = cluster.is_observed().then(|| Blocked::observed(cluster));
-    let halt = observed.or_else(|| Blocked::after_migration(cluster, operation));
+    let observed = cluster
+        .is_observed()
+        .then(|| Obstacle::new(Reason::ObserveMode, ichor_rules::mode::cause(cluster)));
+    let halt = observed.or_else(|| crate::safeguards::mode::after_migration(cluster, operation));
     let admission = async {
         if let Some(halt) = halt.clone().filter(|_| to_boot.is_none()) {
             return Err(halt);
@@ -538,7 +539,7 @@ async fn await_workloads(
     managed: &Client,
     operation: &TalosOperation,
     recovered: &mut Vec<String>,
-) -> Result<(), Blocked> {
+) -> Result<(), Obstacle> {
     for machine in operation.entries() {
         if machine.phase != Complete || machine.workloads.is_empty() {
             continue;

@@ -80,7 +80,7 @@ fn has_failed_installation(entry: &OperationMachine) -> bool {
     use InstallReason::{FallbackBoot, InstallFailed, InstallUnconfirmed};
     entry.phase == Paused
         && matches!(
-            InstallReason::parse(&entry.reason),
+            InstallReason::of(entry.reason),
             Some(InstallFailed | InstallUnconfirmed | FallbackBoot)
         )
 }
@@ -124,14 +124,14 @@ fn is_committed(
     });
     // The machine's own record keeps its losses for the next operation.
     let is_damaged =
-        entry.reason == Reason::DaemonSetNotReady.as_str() && machine.is_damaged_by_installation();
+        entry.reason == Reason::DaemonSetNotReady && machine.is_damaged_by_installation();
     (entry.boot_id.is_some() && !has_fallen_back(entry) && !is_rolled_back && !is_damaged)
         || pending
             .is_some_and(|record| Some(&record.operation_uid) == operation.metadata.uid.as_ref())
 }
 
 fn has_fallen_back(entry: &OperationMachine) -> bool {
-    entry.reason == InstallReason::FallbackBoot.as_str()
+    entry.reason == InstallReason::FallbackBoot
 }
 
 /// Stores a resume and the skips of failed machines, and returns the names of those machines.
@@ -163,7 +163,7 @@ pub fn resume(status: &mut TalosOperationStatus, operation: &TalosOperation) {
                     .take()
                     .map(|_| deadline(Duration::ZERO));
                 machine.reason_since = Some(deadline(Duration::ZERO));
-                Reason::ComingBack.as_str().clone_into(&mut machine.reason);
+                machine.reason = Reason::ComingBack;
                 "resumed; waiting for the machine".clone_into(&mut machine.message);
             }
             (Paused, _) | (Failed, Some(_)) => {

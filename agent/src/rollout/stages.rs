@@ -1,10 +1,11 @@
 //! The work that an upgrade adds before, between and after the machines of a rollout.
 
+use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosOperation};
 
 use super::survey::{Reads, Survey};
+use crate::engine::Outcome;
 use crate::engine::rollout::Rollout;
-use crate::engine::{Blocked, Outcome};
 use crate::error::PassError;
 use crate::runtime::context::Context;
 
@@ -24,7 +25,7 @@ pub trait Stages: Send + Sync {
         _: &TalosOperation,
         _: &TalosCluster,
         _: &Survey,
-    ) -> Result<(), Blocked> {
+    ) -> Result<(), Obstacle> {
         Ok(())
     }
 
@@ -36,7 +37,7 @@ pub trait Stages: Send + Sync {
         _: &TalosCluster,
         _machine: &str,
         _: Reads,
-    ) -> Result<(), Blocked> {
+    ) -> Result<(), Obstacle> {
         Ok(())
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ichor_api::conditions::BlockedReason;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_fleet::{Facts, Live, Nodes, Objects, Request};
@@ -11,7 +12,6 @@ use ichor_k8s::DirectReader;
 use ichor_rules::nodes::NodeSummary;
 use kube::{Client, ResourceExt as _};
 
-use crate::engine::Blocked;
 use crate::probe::node::is_ready;
 use crate::runtime::context::Context;
 use crate::runtime::errors::chain;
@@ -40,8 +40,8 @@ pub struct Survey {
     rebooting: BTreeSet<String>,
 }
 
-pub fn unreadable(error: &dyn std::error::Error) -> Blocked {
-    Blocked::new(
+pub fn unreadable(error: &dyn std::error::Error) -> Obstacle {
+    Obstacle::new(
         BlockedReason::NodeUnknown,
         format!(
             "cannot check whether another machine may restart: {}",
@@ -69,7 +69,7 @@ impl Survey {
         cluster: &TalosCluster,
         operation: Option<&TalosOperation>,
         reads: Reads,
-    ) -> Result<Client, Blocked> {
+    ) -> Result<Client, Obstacle> {
         let entries = operation.into_iter().flat_map(TalosOperation::entries);
         let sent = entries.filter(|m| m.phase == OperationPhase::Running && m.boot_id.is_some());
         self.rebooting = sent.map(|m| m.name.clone()).collect();

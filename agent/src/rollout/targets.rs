@@ -57,7 +57,7 @@ async fn pause_upgrades(
                 "paused because TalosOperation {} rolls back this upgrade",
                 rollback.name_any()
             );
-            let (phase, reason) = (OperationPhase::Paused, RolloutPaused.as_str());
+            let (phase, reason) = (OperationPhase::Paused, RolloutPaused);
             let pause = |status: &mut _| describe(status, &upgrade, phase, reason, &message);
             write(&ctx.client, &upgrade, pause).await?;
         }
@@ -133,7 +133,7 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
         } else {
             (OperationPhase::Pending, "")
         };
-        describe(status, operation, phase, phase.as_str(), message);
+        describe(status, operation, phase, phase, message);
         status.operation = operation.spec.operation().map(str::to_owned);
         status.changes = is_for_configuration(operation).then(|| super::cancel::cause(&all));
         status.progress = Some(format!("0/{}", names.len()));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_fake_kubernetes::objects::{self, typed};
@@ -15,7 +16,6 @@ use super::progress;
 use super::state::OperationState;
 use super::survey::Survey;
 use super::{cancel, skips};
-use crate::engine::Blocked;
 use crate::engine::rollout::Rollout as _;
 use crate::engine::rollout::{Progress, Subject};
 use crate::runtime::settings::Settings;
@@ -134,7 +134,7 @@ fn consent_expires_behind_a_failing_gate_but_not_while_waiting_for_a_turn() {
         (Reason::RolloutPaused, false),
     ] {
         let mut status = rollout().status.unwrap();
-        let refusal = Blocked::new(reason, String::new());
+        let refusal = Obstacle::new(reason, String::new());
         progress::note_refusal(&mut status, &rollout(), &refusal, Duration::ZERO);
         assert_eq!(status.hold.is_some(), pauses, "{reason}");
     }
@@ -187,10 +187,10 @@ fn a_dead_worker_neither_hides_a_closed_window_nor_pauses_the_rollout_during_it(
     assert_eq!(states(&operation)[0], State::Outside);
     report(&mut operation, "b", Complete, Reason::Complete);
     report(&mut operation, "c", Pending, Reason::NodeUnreachable);
-    let closed = Blocked::new(Reason::WindowClosed, String::new());
+    let closed = Obstacle::new(Reason::WindowClosed, String::new());
     let mut status = operation.status.clone().unwrap();
     progress::note_refusal(&mut status, &operation, &closed, Duration::ZERO);
     progress::summarize(&mut status, &operation, Some(&closed));
-    assert_eq!(status.conditions[0].reason, closed.reason.as_str());
+    assert_eq!(status.conditions[0].reason.as_str(), closed.reason.as_str());
     assert_eq!(status.blocked_since, None);
 }

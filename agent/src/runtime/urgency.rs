@@ -63,6 +63,6 @@ pub fn has_settled(patch: &TalosConfigPatch) -> bool {
         .as_ref()
         .filter(|status| status.observed_generation == patch.metadata.generation);
     let reason = status
-        .and_then(|status| PatchReason::parse(&find_condition(&status.conditions, READY)?.reason));
+        .and_then(|status| PatchReason::of(find_condition(&status.conditions, READY)?.reason));
     reason.is_some_and(|reason| reason != PatchReason::Pending)
 }

@@ -5,12 +5,15 @@
 //! the condition `Observing` is True. The cluster controller sets that condition while it holds the
 //! cluster's barrier, so no admitted change can follow it.
 
+use ichor_api::TalosOperation;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, JOINING, JoiningReason};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::restore::HeldWorkKind;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::boot::is_reverting;
 use ichor_machine_config::on_record;
+use kube::ResourceExt as _;
 use tokio::sync::OwnedRwLockReadGuard;
 
 use super::restore::{self, Hold};
@@ -32,7 +35,7 @@ impl Work {
         let is_unsent = machine.intent().is_none()
             && machine
                 .condition(JOINING)
-                .is_some_and(|c| c.reason == JoiningReason::Sending.as_str());
+                .is_some_and(|c| c.reason == JoiningReason::Sending);
         if (unfinished(machine).is_some() && !is_unsent) || machine.pending_installation().is_some()
         {
             Self::Begun
@@ -48,7 +51,7 @@ pub fn unfinished(machine: &TalosMachine) -> Option<&'static str> {
     let is_open = entries.iter().any(ConfigurationEntry::is_open);
     let applied = machine.condition(CONFIG_APPLIED);
     // With these reasons, the agent has stopped waiting for the open entries.
-    let is_given_up = match applied.and_then(|c| ConfigurationReason::parse(&c.reason)) {
+    let is_given_up = match applied.and_then(|c| ConfigurationReason::of(c.reason)) {
         Some(ConfigurationReason::NotWell) => true,
         Some(ConfigurationReason::ObserveMode) => {
             entries.iter().all(|own| own.state != EntryState::Tried)
@@ -135,4 +138,10 @@ async fn read(
         }
     }
     Ok((Admitted { _barrier: barrier }, cluster.map(Box::new)))
+}
+
+/// Why `operation` starts no machine, if the operation is held after a migration.
+pub fn after_migration(cluster: &TalosCluster, operation: &TalosOperation) -> Option<Obstacle> {
+    let hold = check_migration(cluster, HeldWorkKind::Operation, &operation.name_any());
+    hold.err().map(Obstacle::from)
 }

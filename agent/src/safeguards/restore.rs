@@ -13,6 +13,7 @@ mod tests;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, RESTORED};
 use ichor_api::migration::HOLD_CAUSE;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_k8s::reader::ReadError;
 use kube::ResourceExt as _;
@@ -43,6 +44,12 @@ pub(crate) enum Hold {
     Unreadable(#[from] ReadError),
     #[error("waiting for a resume of the TalosCluster, because {HOLD_CAUSE}")]
     IchorUpgraded,
+}
+
+impl From<Hold> for Obstacle {
+    fn from(hold: Hold) -> Self {
+        Self::new(hold.reason(), hold.to_string())
+    }
 }
 
 impl Hold {

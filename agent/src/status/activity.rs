@@ -10,7 +10,7 @@ use crate::runtime::context::Context;
 pub fn needs_join(machine: &TalosMachine) -> bool {
     let waits = machine
         .condition(READY)
-        .is_some_and(|ready| ready.reason == MachineReadyReason::Maintenance.as_str());
+        .is_some_and(|ready| ready.reason == MachineReadyReason::Maintenance);
     let intent = machine.intent();
     (waits && machine.spec.join.is_some())
         || machine.condition(JOINING).is_some()
@@ -21,7 +21,7 @@ pub fn needs_join(machine: &TalosMachine) -> bool {
 
 /// Whether the machine is joining, or is waiting for the cluster lock to join.
 pub fn is_joining(machine: &TalosMachine) -> bool {
-    let held = JoiningReason::ClusterLockHeld.as_str();
+    let held = JoiningReason::ClusterLockHeld;
     let joining = machine.condition(JOINING);
     joining.is_some_and(|c| c.status == ConditionStatus::True || c.reason == held)
 }

@@ -104,7 +104,7 @@ pub async fn step(ctx: &Context, machine: &TalosMachine, reason: &str) {
     let event = NewEvent {
         name: format!("ichor-{}.{uid}", reason.to_lowercase()),
         type_: "Normal",
-        action: &condition.reason,
+        action: condition.reason.as_str(),
         reason,
         note: &condition.message,
     };
@@ -267,7 +267,7 @@ pub async fn restore_hold(ctx: &Context, cluster: &TalosCluster, token: &str) {
         name: format!("ichor-restored.{token}"),
         type_: "Warning",
         action: "Hold",
-        reason: &condition.reason,
+        reason: condition.reason.as_str(),
         note: &condition.message,
     };
     record(ctx, cluster.object_ref(&()), event).await;
@@ -296,13 +296,13 @@ pub async fn up_to_date(ctx: &Context, cluster: &TalosCluster, condition: &ichor
         .unwrap_or_default();
     let event = NewEvent {
         name: format!("ichor-upgrade.{uid}.{version}"),
-        type_: if ichor_api::reason::is_obstacle(&condition.reason) {
+        type_: if condition.reason.is_obstacle() {
             "Warning"
         } else {
             "Normal"
         },
         action: "Upgrade",
-        reason: &condition.reason,
+        reason: condition.reason.as_str(),
         note: &condition.message,
     };
     record(ctx, cluster.object_ref(&()), event).await;

@@ -15,7 +15,7 @@ pub fn set_progressing(
     step: RemovalStep,
     message: &str,
 ) {
-    let (all, reason, now) = (&mut status.conditions, step.as_str(), time::now());
+    let (all, reason, now) = (&mut status.conditions, step.into(), time::now());
     set_condition(all, REMOVAL, True, reason, message, generation, now);
 }
 
@@ -23,13 +23,21 @@ pub fn set_progressing(
 pub fn set_blocked(
     status: &mut TalosMachineStatus,
     generation: Option<i64>,
-    reason: &str,
+    reason: impl Into<ichor_api::reason::Reason>,
     message: &str,
 ) {
     let all = &mut status.conditions;
     let blocked = find_condition(all, REMOVAL).filter(|c| c.status == False);
     let since = blocked.map_or_else(time::now, |c| c.last_transition_time.0);
-    set_condition(all, REMOVAL, False, reason, message, generation, since);
+    set_condition(
+        all,
+        REMOVAL,
+        False,
+        reason.into(),
+        message,
+        generation,
+        since,
+    );
 }
 
 /// Starts `step`, keeping an earlier start time.

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use ichor_api::conditions::RolloutReason::{BackingUp, BackupUnavailable};
 use ichor_api::kubernetes::KubernetesStep;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::{EtcdSnapshotOperation, OperationPhase};
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_upgrade::{Installer, Version, check_backup, running};
 use kube::{Api, ResourceExt as _};
 
-use crate::engine::Blocked;
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::deletion::delete_by_uid;
@@ -36,7 +36,7 @@ pub async fn backup_gate(
     operation: &TalosOperation,
     machine: &str,
     is_ready: bool,
-) -> Result<(), Blocked> {
+) -> Result<(), Obstacle> {
     if operation.spec.upgrade.is_none() || !cluster.requires_upgrade_backup() {
         return Ok(());
     }
@@ -45,7 +45,7 @@ pub async fn backup_gate(
     let Some(before) = required(operation, &machines, machine) else {
         return Ok(());
     };
-    let unavailable = |message| Blocked::new(BackupUnavailable, message);
+    let unavailable = |message| Obstacle::new(BackupUnavailable, message);
     check_backup(cluster).map_err(|blocker| unavailable(blocker.message))?;
     match Box::pin(request(ctx, cluster, operation, before, is_ready)).await {
         Ok(closed) => closed.map_or(Ok(()), Err),
@@ -116,7 +116,7 @@ async fn request(
     operation: &TalosOperation,
     before: Before,
     is_ready: bool,
-) -> Result<Option<Blocked>, PassError> {
+) -> Result<Option<Obstacle>, PassError> {
     let (key, subject) = match before {
         Before::FirstMachine => ("first", "first machine"),
         Before::LastControlPlane => ("last", "last control plane"),
@@ -159,14 +159,14 @@ async fn request(
         .filter(|b| b.phase() == OperationPhase::Failed);
     Ok(Some(
         match failed.and_then(|backup| backup.status.as_ref()) {
-            Some(status) => Blocked::new(
+            Some(status) => Obstacle::new(
                 BackupUnavailable,
                 format!(
                     "the etcd backup before the {subject} failed (retrying): {}",
                     status.message
                 ),
             ),
-            None => Blocked::new(
+            None => Obstacle::new(
                 BackingUp,
                 format!("taking an etcd backup before the {subject}"),
             ),

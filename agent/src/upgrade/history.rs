@@ -64,7 +64,7 @@ pub fn hold(
     }
     targets.push(cluster.target_id(component));
     status.hold = Some(UpgradeHold {
-        reason: reason.to_string(),
+        reason: reason.into(),
         message,
         targets,
         machines: Vec::new(),
@@ -115,7 +115,7 @@ fn apply(status: &mut UpgradeStatus, cluster: &TalosCluster, operation: &TalosOp
     let is_rolled_back = status
         .hold
         .iter()
-        .any(|hold| hold.reason == Reason::RolledBack.as_str());
+        .any(|hold| hold.reason == Reason::RolledBack);
     match outcome {
         // The advice for a canceled upgrade is to resume it, which would install the bad release again.
         Outcome::Canceled if is_rolled_back => {
@@ -262,7 +262,7 @@ mod tests {
             let mut status = UpgradeStatus::default();
             apply(&mut status, &cluster, &operation);
             assert_eq!(
-                status.hold.take().map(|hold| hold.reason).as_deref(),
+                status.hold.take().map(|hold| hold.reason.as_str()),
                 reason,
                 "{object}"
             );

@@ -10,6 +10,7 @@ mod preflight;
 pub use self::manifests::AppliedManifests;
 
 use ichor_api::kubernetes::{KubernetesReason, KubernetesStep};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending};
 use ichor_api::operation::TalosOperationStatus;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
@@ -22,7 +23,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use tokio::sync::Mutex;
 
-use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::rollout::Rollout;
 use crate::engine::steps::next_probe;
@@ -56,15 +56,15 @@ struct Upgrade<'a> {
 #[derive(Debug, thiserror::Error)]
 enum Stop {
     #[error("{}", .0.message)]
-    Blocked(Blocked),
+    Blocked(Obstacle),
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error("{}", ichor_k8s::reader::api_cause(.0))]
     Write(#[from] kube::Error),
 }
 
-impl From<Blocked> for Stop {
-    fn from(block: Blocked) -> Self {
+impl From<Obstacle> for Stop {
+    fn from(block: Obstacle) -> Self {
         Self::Blocked(block)
     }
 }
@@ -141,7 +141,7 @@ fn end(
     message: &str,
 ) {
     status.finished_at = Some(Time(time::now()));
-    describe(status, operation, phase, phase.as_str(), message);
+    describe(status, operation, phase, phase, message);
 }
 
 impl Upgrade<'_> {
@@ -155,7 +155,7 @@ impl Upgrade<'_> {
             .await?;
             return Ok(Outcome::After(ctx.settings.retry));
         }
-        if let Some(held) = Blocked::after_migration(self.cluster, operation) {
+        if let Some(held) = crate::safeguards::mode::after_migration(self.cluster, operation) {
             return Err(held.into());
         }
         let status = operation.status.clone().unwrap_or_default();
@@ -197,7 +197,7 @@ impl Upgrade<'_> {
             ApiServer | Controllers => Kubelet,
             Kubelet => Manifests,
             KubernetesStep::Unknown => {
-                return Err(Blocked::check("a newer release of Ichor began this step").into());
+                return Err(Obstacle::preflight("a newer release of Ichor began this step").into());
             }
             Manifests => return Box::pin(self.await_manifests()).await,
         };
@@ -276,13 +276,13 @@ impl Upgrade<'_> {
             .filter(|m| !self.operation.skips(&m.name_any()))
     }
 
-    fn first_control_plane(&self) -> Result<&TalosMachine, Blocked> {
+    fn first_control_plane(&self) -> Result<&TalosMachine, Obstacle> {
         let first = self.included().find(|m| m.is_control_plane());
-        first.ok_or_else(|| Blocked::check("the upgrade includes no approved control plane"))
+        first.ok_or_else(|| Obstacle::preflight("the upgrade includes no approved control plane"))
     }
 
     /// No component may have a newer minor version than any API server.
-    fn check_skew(&self, from: &str) -> Result<(), Blocked> {
+    fn check_skew(&self, from: &str) -> Result<(), Obstacle> {
         let is_current = |version: &str| {
             version
                 .parse::<Version>()
@@ -303,13 +303,13 @@ impl Upgrade<'_> {
                 machine.name_any(),
                 self.version.minor()
             );
-            return Err(Blocked::new(BlockedReason::Yielded, message));
+            return Err(Obstacle::new(BlockedReason::Yielded, message));
         }
         let is_left_behind = |m: &&TalosMachine| {
             m.is_control_plane() && self.operation.skips(&m.name_any()) && is_outdated(m)
         };
         self.machines.iter().find(is_left_behind).map_or(Ok(()), |machine| {
-            Err(Blocked::check(format!(
+            Err(Obstacle::preflight(format!(
                 "control plane {} cannot be skipped, because every API server must run {} before any other component. \
                  Remove the machine, or repair it and delete its name from the annotation {}",
                 machine.name_any(), self.version.minor(), ichor_api::names::SKIP
@@ -317,7 +317,7 @@ impl Upgrade<'_> {
         })
     }
 
-    fn check_schedule(&self) -> Result<(), Blocked> {
+    fn check_schedule(&self) -> Result<(), Obstacle> {
         if requests::heeds(
             ichor_rollout::Gate::Window,
             &self.operation,
@@ -330,12 +330,12 @@ impl Upgrade<'_> {
     }
 
     /// The gates of the steps that start no machine.
-    async fn pass_gates(&self) -> Result<Admitted, Blocked> {
+    async fn pass_gates(&self) -> Result<Admitted, Obstacle> {
         self.check_schedule()?;
         self.admit().await
     }
 
-    async fn admit(&self) -> Result<Admitted, Blocked> {
+    async fn admit(&self) -> Result<Admitted, Obstacle> {
         let namespace = self.cluster.namespace().unwrap_or_default();
         let admitted =
             mode::admit_disruption(self.ctx, &namespace, &self.cluster.name_any(), Work::New).await;
@@ -347,7 +347,7 @@ impl Upgrade<'_> {
             .status
             .iter()
             .flat_map(|s| &s.conditions)
-            .any(|c| c.reason == reason.as_str())
+            .any(|c| c.reason == reason)
     }
 
     async fn report(
@@ -360,7 +360,7 @@ impl Upgrade<'_> {
         self.operation = write(&self.ctx.client, operation, |status| {
             status.operation = operation.spec.operation().map(str::to_owned);
             status.kubernetes.get_or_insert_default();
-            describe(status, operation, phase, reason.as_str(), message);
+            describe(status, operation, phase, reason, message);
         })
         .await?;
         let is_pulling = reason == Reason::PullingImages;

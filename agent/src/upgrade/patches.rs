@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_fleet::patch::Patching;
 
-use crate::engine::Blocked;
 use crate::runtime::context::Context;
 
 /// Since when the upgrade has waited for each machine's patches.
@@ -22,7 +22,7 @@ impl PatchWaits {
         cluster: &TalosCluster,
         operation: &TalosOperation,
         name: &str,
-    ) -> Result<(), Blocked> {
+    ) -> Result<(), Obstacle> {
         let watched = ctx.watched_in(cluster);
         let all: Vec<_> = watched.iter().map(AsRef::as_ref).collect();
         let patching = Patching {
@@ -38,6 +38,6 @@ impl PatchWaits {
         if now >= *self.0.entry(name.to_owned()).or_insert(now) + ctx.settings.return_wait {
             return Ok(());
         }
-        Err(Blocked::from(&wait))
+        Err(Obstacle::from(&wait))
     }
 }

@@ -68,12 +68,8 @@ impl UpgradeCheck {
             UpgradeReason::MachineUnknown => ConditionStatus::Unknown,
             _ => ConditionStatus::False,
         };
-        Conditions(&mut status.conditions, cluster.metadata.generation).set(
-            UP_TO_DATE,
-            value,
-            reason.as_str(),
-            message,
-        );
+        Conditions(&mut status.conditions, cluster.metadata.generation)
+            .set(UP_TO_DATE, value, *reason, message);
     }
 
     pub async fn react(

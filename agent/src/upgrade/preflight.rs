@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 
 use futures::future::join_all;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_fleet::requests;
 
-use crate::engine::Blocked;
 use crate::engine::rollout::{Rollout, Subject};
 use crate::procedures::reboot::prepare;
 use crate::rollout::progress::{self};
@@ -25,7 +25,7 @@ pub async fn check(
     operation: &TalosOperation,
     cluster: &TalosCluster,
     survey: &Survey,
-) -> Result<(), Blocked> {
+) -> Result<(), Obstacle> {
     let has_started = operation
         .status
         .as_ref()
@@ -59,16 +59,16 @@ pub async fn check(
                 Ok(()) => {
                     passed.insert(name.clone());
                 }
-                Err(Blocked {
+                Err(Obstacle {
                     reason, message, ..
                 }) if reason == Reason::PullingInstaller => {
-                    pulling.get_or_insert(Blocked::new(reason, format!("{name}: {message}")));
+                    pulling.get_or_insert(Obstacle::new(reason, format!("{name}: {message}")));
                 }
-                Err(Blocked {
+                Err(Obstacle {
                     reason, message, ..
                 }) => {
                     let message = format!("{name}: {message}");
-                    blocked.get_or_insert(Blocked::new(reason, message));
+                    blocked.get_or_insert(Obstacle::new(reason, message));
                 }
             }
         }

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosOperation};
 use tokio::sync::Mutex;
 
@@ -9,8 +10,8 @@ use super::kubernetes::{self, AppliedManifests};
 use super::patches::PatchWaits;
 use super::prefetch::Prefetch;
 use super::{backup, history, preflight};
+use crate::engine::Outcome;
 use crate::engine::rollout::Rollout;
-use crate::engine::{Blocked, Outcome};
 use crate::error::PassError;
 use crate::rollout::stages::Stages;
 use crate::rollout::survey::{Reads, Survey};
@@ -39,7 +40,7 @@ impl Stages for UpgradeStages {
         operation: &TalosOperation,
         cluster: &TalosCluster,
         survey: &Survey,
-    ) -> Result<(), Blocked> {
+    ) -> Result<(), Obstacle> {
         Box::pin(self.prefetch.lock().await.start(ctx, operation, cluster)).await;
         let mut passed = self.preflighted.lock().await;
         preflight::check(ctx, rollout, &mut passed, operation, cluster, survey).await
@@ -52,7 +53,7 @@ impl Stages for UpgradeStages {
         cluster: &TalosCluster,
         machine: &str,
         reads: Reads,
-    ) -> Result<(), Blocked> {
+    ) -> Result<(), Obstacle> {
         self.patch_waits
             .lock()
             .await

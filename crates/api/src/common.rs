@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::conditions::words;
+use crate::reason::Reason;
 
 words! {
     /// The status of the condition.
@@ -43,8 +44,8 @@ pub struct Condition {
     /// When the status or the reason last changed.
     pub last_transition_time: Time,
     /// A stable CamelCase identifier for the cause.
-    #[schemars(length(min = 1, max = 1024))]
-    pub reason: String,
+    #[schemars(with = "String", length(min = 1, max = 1024))]
+    pub reason: Reason,
     /// A human-readable explanation. The wording can change between versions.
     #[schemars(length(max = 32768))]
     pub message: String,
@@ -75,7 +76,7 @@ pub fn set_condition(
     conditions: &mut Vec<Condition>,
     type_: &str,
     status: ConditionStatus,
-    reason: &str,
+    reason: Reason,
     message: &str,
     generation: Option<i64>,
     now: Timestamp,
@@ -87,7 +88,7 @@ pub fn set_condition(
             found.last_transition_time = Time(now);
         }
         found.status = status;
-        reason.clone_into(&mut found.reason);
+        found.reason = reason;
         found.message = message;
         found.observed_generation = generation;
         return changed;
@@ -97,7 +98,7 @@ pub fn set_condition(
         status,
         observed_generation: generation,
         last_transition_time: Time(now),
-        reason: reason.to_owned(),
+        reason,
         message,
     });
     true
@@ -201,7 +202,7 @@ mod tests {
                 &mut conditions,
                 "A",
                 status,
-                "B",
+                Reason::Healthy,
                 &long,
                 None,
                 Timestamp::UNIX_EPOCH,

@@ -36,6 +36,19 @@ macro_rules! reasons {
     ($(#[$meta:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident),+ $(,)? }) => {
         $crate::conditions::words! { $(#[$meta])* $name { $($(#[$doc])* $variant),+ } }
 
+        impl $name {
+            /// `reason`, if it is one of these.
+            pub fn of(reason: $crate::reason::Reason) -> Option<Self> {
+                Self::parse(reason.as_str())
+            }
+        }
+
+        impl PartialEq<$name> for $crate::reason::Reason {
+            fn eq(&self, other: &$name) -> bool {
+                *self == Self::from(*other)
+            }
+        }
+
         impl From<$name> for $crate::reason::Reason {
             fn from(reason: $name) -> Self {
                 match reason { $($name::$variant => Self::$variant),+ }
@@ -69,8 +82,6 @@ pub const HEALTHY: &str = "Healthy";
 pub const PROGRESSING: &str = "Progressing";
 /// `Failed` on a TalosOperation that ended without success.
 pub const FAILED: &str = "Failed";
-/// [`RecordedReason::NotActedOn`] as text.
-pub const NOT_ACTED_ON: &str = "NotActedOn";
 /// `Restored` on a TalosCluster: True while work is held because etcd was, or may have been, restored.
 pub const RESTORED: &str = "Restored";
 /// `UpToDate` on a TalosCluster that requests a version or an installer: every machine runs it.
@@ -319,6 +330,7 @@ reasons! {
 
 reasons! {
     /// Reasons of `Removal=False`: why a removal is blocked.
+    #[derive(serde::Serialize)]
     BlockedReason {
         /// Another operation has the lock or is ahead in the queue, or the Lease is inaccessible. Wait; a crashed
         /// agent's lock is handed over when its pod restarts, or expires after five minutes. For an API error,

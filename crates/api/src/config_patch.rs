@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::common::Condition;
 use crate::machine::ClusterReference;
+use crate::reason::Reason;
 use crate::target::MachineTarget;
 
 /// The longest patch, in characters.
@@ -131,8 +132,9 @@ pub struct PatchedMachine {
     /// The state of the patch on this machine. A `Staged` patch takes effect at the next boot.
     pub state: PatchState,
     /// A CamelCase identifier for the cause, such as `Waiting`, `Conflict` or `NotWell`.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub reason: String,
+    #[serde(default, skip_serializing_if = "Reason::is_unset")]
+    #[schemars(with = "String")]
+    pub reason: Reason,
     /// A human-readable explanation of the state.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,

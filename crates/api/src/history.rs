@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::conditions::words;
+use crate::obstacle::Obstacle;
 use crate::upgrade::InstallerChoice;
 
 /// A TalosHistory has no settings.
@@ -121,7 +122,7 @@ pub struct ChangeRecord {
     pub result: Option<ChangeResult>,
     /// The last problem that stopped the change, even if the change continued later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cause: Option<ChangeCause>,
+    pub cause: Option<Obstacle>,
     /// The last actions of users on the change, such as `paused by alice`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub actions: Vec<String>,
@@ -151,19 +152,6 @@ impl ChangeRecord {
             actions: Vec::new(),
         }
     }
-}
-
-/// The last problem that stopped the change, even if the change continued later.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ChangeCause {
-    /// A condition reason.
-    pub reason: String,
-    /// The machine that had the problem.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub machine: String,
-    /// The start of the problem's description. Omitted if it could quote a patch.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub message: String,
 }
 
 words! {

@@ -105,7 +105,7 @@ crate::conditions::reasons! {
 impl KubernetesReason {
     /// Whether the upgrade cannot continue for this reason.
     pub fn blocks(self) -> bool {
-        crate::reason::is_obstacle(self.as_str())
+        crate::reason::Reason::from(self).is_obstacle()
     }
 }
 

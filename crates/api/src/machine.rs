@@ -1001,7 +1001,7 @@ impl TalosMachine {
 
     /// The reason of the `Ready` condition.
     pub fn ready_reason(&self) -> Option<MachineReadyReason> {
-        MachineReadyReason::parse(&self.condition(READY)?.reason)
+        MachineReadyReason::of(self.condition(READY)?.reason)
     }
 
     /// The value of `status.maintenance`.

@@ -1,4 +1,4 @@
-//! The cause of a wait, which outlasts closed windows, retries and restarts of the agent.
+//! Why work waits, in the one shape that objects store, plans report and the history keeps.
 
 use ichor_text::shell::Command;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -12,36 +12,77 @@ use crate::names::{IGNORE_STORAGE, SKIP_STORAGE_WAIT};
 use crate::reason::Reason;
 use crate::{TalosCluster, TalosMachine, TalosOperation};
 
-/// A check that blocks work, and that the agent has not seen pass since.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// Why work cannot continue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Obstacle {
     /// A stable CamelCase identifier for the cause, such as `HealthCheckFailed`.
-    pub reason: String,
-    /// A description of the cause.
+    #[schemars(with = "String")]
+    pub reason: Reason,
+    /// The machine at which the work stops, if it stops at only one.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub machine: String,
+    /// A description of the cause. A history omits a description that could quote a patch.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
     /// When this reason started blocking the work.
-    pub since: Time,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Time>,
     /// The claims, CephClusters or DiskPools that cause a wait for storage.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub objects: Vec<String>,
-    /// The unavailable workers that cause the reason `MaxUnavailable`.
+    /// The other machines that the work waits for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<String>,
 }
 
 impl Obstacle {
-    /// The obstacle at `now`. It keeps the start of an `earlier` one with the same reason.
-    pub fn after(earlier: Option<&Self>, reason: Reason, message: &str, now: Time) -> Self {
-        let same = earlier.filter(|earlier| earlier.reason == reason.as_str());
+    /// `message` must have no countdown, so that waiting causes no status writes.
+    pub fn new(reason: impl Into<Reason>, message: impl Into<String>) -> Self {
         Self {
-            reason: reason.to_string(),
-            message: crate::common::one_line(message, 2048),
-            since: same.map_or(now, |earlier| earlier.since.clone()),
-            objects: Vec::new(),
-            machines: Vec::new(),
+            reason: reason.into(),
+            message: message.into(),
+            ..Self::default()
         }
     }
+
+    /// A check before a Kubernetes upgrade failed, or could not be made.
+    pub fn preflight(cause: impl std::fmt::Display) -> Self {
+        Self::new(Reason::PreflightFailed, cause.to_string())
+    }
+
+    /// Names the machine at which the work stops.
+    #[must_use]
+    pub fn on(mut self, machine: &str) -> Self {
+        machine.clone_into(&mut self.machine);
+        self
+    }
+
+    /// The record of this wait, if a user chose it or it needs a person when it lasts. The record
+    /// keeps the start of an `earlier` one with the same reason.
+    pub fn record(&self, earlier: Option<&Self>, now: Time) -> Option<Box<Self>> {
+        let same = earlier.filter(|earlier| earlier.reason == self.reason);
+        (self.is_schedule() || self.reason.is_obstacle()).then(|| {
+            Box::new(Self {
+                message: crate::common::one_line(&self.message, 2048),
+                since: same.and_then(|same| same.since.clone()).or(Some(now)),
+                ..self.clone()
+            })
+        })
+    }
+
+    /// Whether a pause or a closed maintenance window is the cause.
+    pub fn is_schedule(&self) -> bool {
+        matches!(self.reason, Reason::WindowClosed | Reason::RolloutPaused)
+    }
 }
+
+impl std::fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Obstacle {}
 
 /// The narrowest command that ends a wait for the storage `objects`, without a namespace.
 pub fn storage_waiver(
@@ -87,18 +128,16 @@ impl TalosOperation {
             .status
             .as_ref()
             .filter(|status| status.hold.is_none())?;
-        let reported = &find_condition(&status.conditions, PROGRESSING)?.reason;
+        let reported = find_condition(&status.conditions, PROGRESSING)?.reason;
         self.obstacle().filter(|obstacle| {
-            obstacle.reason == *reported
+            obstacle.reason == reported
                 || matches!(
-                    Reason::parse(reported),
-                    Some(
-                        Reason::WindowClosed
-                            | Reason::BackingUp
-                            | Reason::PullingInstaller
-                            | Reason::Pending
-                            | Reason::Running
-                    )
+                    reported,
+                    Reason::WindowClosed
+                        | Reason::BackingUp
+                        | Reason::PullingInstaller
+                        | Reason::Pending
+                        | Reason::Running
                 )
         })
     }

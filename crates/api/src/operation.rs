@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::common::{Condition, SecretReference};
 use crate::conditions::words;
 use crate::machine::ClusterReference;
+use crate::reason::Reason;
 use crate::target::MachineTarget;
 
 /// A reference to a TalosMachine in the same namespace.
@@ -328,8 +329,9 @@ pub struct OperationMachine {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
     /// A stable CamelCase identifier for the current step, or for the cause of a delay or failure.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub reason: String,
+    #[serde(default, skip_serializing_if = "Reason::is_unset")]
+    #[schemars(with = "String")]
+    pub reason: Reason,
     /// When the machine got its current reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason_since: Option<Time>,

@@ -17,8 +17,13 @@
 //! let _: ichor_api::reason::Class = ichor_api::reason::Class::NeedsAction;
 //! ```
 
-use crate::operation::OperationPhase;
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::operation::OperationPhase;
 
 /// What a reason means for an administrator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,15 +80,22 @@ enum Kind {
     /// A wait that needs action after this many minutes.
     Waits(u64, Remedy),
     Needs(Remedy),
+    /// A reason of a newer release.
+    Unknown,
 }
 
 macro_rules! table {
     ($($kind:expr => $($name:ident)+;)+) => {
         /// The reason of a condition, of a machine in an operation, or of an item in `kubectl ichor why`.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[allow(missing_docs, reason = "the enum of each condition documents its reasons")]
         pub enum Reason {
             $($($name,)+)+
+            /// The agent has not reported a reason yet.
+            #[default]
+            Unset,
+            /// A reason of a newer release, which is written back unchanged.
+            Other(&'static str),
         }
 
         impl Reason {
@@ -91,14 +103,17 @@ macro_rules! table {
             pub fn as_str(self) -> &'static str {
                 match self {
                     $($(Self::$name => stringify!($name),)+)+
+                    Self::Unset => "",
+                    Self::Other(text) => text,
                 }
             }
 
-            /// Returns `None` for a reason of a newer release.
-            pub fn parse(text: &str) -> Option<Self> {
+            /// The reason that objects store as `text`.
+            pub fn named(text: &str) -> Self {
                 match text {
-                    $($(stringify!($name) => Some(Self::$name),)+)+
-                    _ => None,
+                    $($(stringify!($name) => Self::$name,)+)+
+                    "" => Self::Unset,
+                    other => Self::Other(intern(other)),
                 }
             }
 
@@ -107,6 +122,8 @@ macro_rules! table {
                 use {Kind::*, Remedy::*};
                 match self {
                     $($(Self::$name)|+ => $kind,)+
+                    Self::Unset => Fine,
+                    Self::Other(_) => Unknown,
                 }
             }
         }
@@ -117,7 +134,7 @@ table! {
     Fine =>
         Healthy AllHealthy Applied VersionsMatch Verified Acknowledged AcceptsPods Cordoned Tainted
         KubeletReady StaticPodsReady StableControlPlaneCount TalosRules
-        Complete Skipped UnderPressure VersionChanged SchematicChanged;
+        Complete Skipped UnderPressure VersionChanged SchematicChanged ExtensionsLost Member Node;
     // These explain a trial, whose result `ConfigApplied` reports.
     Fine =>
         ComponentUnhealthy HealthUnknown NameServersFailed TimeServersFailed PodNetworkFailed
@@ -202,6 +219,7 @@ impl Reason {
             }
             Kind::Chosen | Kind::Behind | Kind::Waits(..) => Class::Waiting,
             Kind::Needs(remedy) => Class::NeedsAction(remedy),
+            Kind::Unknown => Class::NeedsAction(Remedy::CheckAgent),
         }
     }
 
@@ -220,21 +238,53 @@ impl Reason {
 
     /// The remedy that this reason has, or will have if it lasts.
     pub fn remedy(self) -> Option<Remedy> {
-        match self.class(Duration::MAX) {
-            Class::NeedsAction(remedy) => Some(remedy),
-            Class::Progressing | Class::Waiting => None,
+        match self.kind() {
+            Kind::Waits(_, remedy) | Kind::Needs(remedy) => Some(remedy),
+            _ => None,
         }
+    }
+
+    /// Whether a state that has had this reason for `age` needs a person. An unknown reason does.
+    pub fn needs_action(self, age: Duration) -> bool {
+        matches!(self.class(age), Class::NeedsAction(_))
+    }
+
+    /// Whether this reason needs a person if it lasts.
+    pub fn is_obstacle(self) -> bool {
+        self.remedy().is_some()
+    }
+
+    /// Whether work with this reason is known to make no progress.
+    pub fn is_wait(self) -> bool {
+        !matches!(self.kind(), Kind::Fine | Kind::Runs(_) | Kind::Unknown)
+    }
+
+    /// Whether the reason is [`Unset`](Self::Unset).
+    pub fn is_unset(&self) -> bool {
+        *self == Self::Unset
     }
 }
 
-/// Whether a state that has had `reason` for `age` needs a person. An unknown reason does.
-pub fn needs_action(reason: &str, age: Duration) -> bool {
-    Reason::parse(reason).is_none_or(|reason| matches!(reason.class(age), Class::NeedsAction(_)))
+/// Keeps one copy of `text`, so that [`Reason`] is `Copy`. Only an agent writes reasons, so there are few.
+fn intern(text: &str) -> &'static str {
+    static SEEN: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
+    let mut seen = SEEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let kept = seen.get(text).copied();
+    let kept = kept.unwrap_or_else(|| text.to_owned().leak());
+    seen.insert(kept);
+    kept
 }
 
-/// Whether `reason` needs a person if it lasts. An empty reason does not.
-pub fn is_obstacle(reason: &str) -> bool {
-    Reason::parse(reason).and_then(Reason::remedy).is_some()
+impl Serialize for Reason {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
+    }
+}
+
+impl<'de> Deserialize<'de> for Reason {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer).map(|text| Self::named(&text))
+    }
 }
 
 impl From<OperationPhase> for Reason {
@@ -252,5 +302,18 @@ impl From<OperationPhase> for Reason {
 impl std::fmt::Display for Reason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_of_a_newer_release_is_kept_and_needs_action() {
+        let reason: Reason = serde_json::from_str(r#""SolarFlare""#).unwrap();
+        assert_eq!(serde_json::to_string(&reason).unwrap(), r#""SolarFlare""#);
+        assert_eq!(reason, Reason::named("SolarFlare"));
+        assert!(reason.needs_action(Duration::ZERO) && !reason.is_wait());
     }
 }

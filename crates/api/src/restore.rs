@@ -126,7 +126,7 @@ impl crate::TalosCluster {
     /// The agent does not query etcd during a teardown, so its last report is ignored then.
     fn multiple_etcd_clusters(&self, type_: &str) -> Option<&str> {
         let condition = find_condition(&self.status.as_ref()?.conditions, type_)?;
-        let is_reported = condition.reason == ClusterReason::MultipleEtcdClusters.as_str();
+        let is_reported = condition.reason == ClusterReason::MultipleEtcdClusters;
         (is_reported && !self.is_being_deleted()).then_some(&condition.message)
     }
 }
@@ -135,6 +135,6 @@ impl crate::TalosClusterStatus {
     /// Whether work is held for a restore that is certain, and not acknowledged yet.
     pub fn holds_for_restore(&self) -> bool {
         find_condition(&self.conditions, RESTORED)
-            .is_some_and(|c| c.reason == RestoredReason::RaftIndexDecreased.as_str())
+            .is_some_and(|c| c.reason == RestoredReason::RaftIndexDecreased)
     }
 }

@@ -8,7 +8,7 @@ use crate::conditions::words;
 use sha2::{Digest as _, Sha256};
 
 use crate::common::{Condition, find_condition};
-use crate::conditions::{UP_TO_DATE, UpgradeReason};
+use crate::conditions::UP_TO_DATE;
 use crate::target::MachineTarget;
 use crate::{TalosCluster, TalosMachine, TalosMachineStatus, TalosOperation, names};
 
@@ -208,7 +208,8 @@ pub struct UpgradeStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UpgradeHold {
     /// The reason of the `UpToDate` condition during the hold.
-    pub reason: String,
+    #[schemars(with = "String")]
+    pub reason: crate::reason::Reason,
     /// What caused the hold.
     pub message: String,
     /// Identifies the held targets. The hold ends when all of them have changed.
@@ -459,13 +460,6 @@ impl TalosCluster {
     pub fn upgrade_is_due(&self) -> bool {
         self.upgrade_status().is_some_and(|status| status.due)
             || (self.manages_versions() && self.up_to_date().is_none())
-    }
-}
-
-impl UpgradeReason {
-    /// Whether the upgrade stays stopped until somebody acts.
-    pub fn needs_action(self) -> bool {
-        crate::reason::is_obstacle(self.as_str())
     }
 }
 

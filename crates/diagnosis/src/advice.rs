@@ -330,10 +330,10 @@ pub fn of<'r>(matter: &Finding<'_>, group: &Group<'_>, reader: impl Into<Reader<
     if matter.is_held(group) {
         return advisor.restored();
     }
-    if matter.on.reason == BlockedReason::IchorUpgraded.as_str() {
+    if matter.on.reason == BlockedReason::IchorUpgraded {
         return advisor.migrated();
     }
-    match ObservingReason::parse(&matter.on.reason) {
+    match ObservingReason::of(matter.on.reason) {
         Some(ObservingReason::ObserveMode)
             if !group.cluster.is_some_and(TalosCluster::is_being_deleted) =>
         {
@@ -356,27 +356,28 @@ fn is_unreachable(machine: &TalosMachine) -> bool {
 }
 
 fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
-    use ichor_api::reason::Reason::{self, EtcdUnreachable, NodeUnreachable, QuorumLost};
-    let (group, reason) = (advisor.group, Reason::parse(&matter.on.reason));
-    let is_silent = matches!(reason, Some(EtcdUnreachable | NodeUnreachable | QuorumLost));
+    use ichor_api::reason::Reason::{EtcdUnreachable, NodeUnreachable, QuorumLost};
+    let (group, reason) = (advisor.group, matter.on.reason);
+    let is_silent = matches!(reason, EtcdUnreachable | NodeUnreachable | QuorumLost);
     if let Some(advice) = advisor.wait(matter) {
         return advice;
     }
     match matter.subject {
         _ if findings::expected::of_machine(matter, group) => Advice::note(AUTOMATIC),
         Subject::Agent => advisor.doctor(CHECK_THE_AGENT),
-        Subject::Cluster | Subject::Machine(_) if is_silent && reachability::is_site_cut_off(group) => {
-            Advice::run(
-                "The cluster may still be running. Check the site's power, and the agent's route to port 50000. To see whether the control planes respond to you:",
-                talosctl(&advisor.control_plane_addresses().join(","), "version"), "", ).or([advisor.cluster(QuorumLost.as_str()).risky()]) } Subject::Cluster
-            if ichor_api::conditions::BackupReason::parse(&matter.on.reason).is_some() =>
+        Subject::Cluster | Subject::Machine(_)
+            if is_silent && reachability::is_site_cut_off(group) =>
         {
-            advisor.run(
+            let text = "The cluster may still be running. Check the site's power, and the agent's route to port 50000. To see whether the control planes respond to you:";
+            let command = talosctl(&advisor.control_plane_addresses().join(","), "version");
+            Advice::run(text, command, "").or([advisor.cluster(QuorumLost).risky()])
+        }
+        Subject::Cluster if ichor_api::conditions::BackupReason::of(reason).is_some() => advisor
+            .run(
                 "Fix the cause, then check that a backup succeeds:",
                 ichor("backup create", group.name).words("-w"),
-            )
-        }
-        Subject::Cluster => advisor.cluster(&matter.on.reason),
+            ),
+        Subject::Cluster => advisor.cluster(reason),
         Subject::Machine(machine) if machine.is_being_deleted() => advisor.removal(machine),
         Subject::Machine(machine) if is_off(machine) => {
             Advice::note("No action is needed. The machine catches up when it is powered on.")
@@ -385,7 +386,7 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
         Subject::Machine(machine) => advisor.unready(machine),
         Subject::PowerOn(machine) => advisor.power_on(machine),
         Subject::ControlPlane(machine) => advisor.control_plane_pods(machine),
-        Subject::Configuration(machine) => advisor.configuration(machine, &matter.on.reason),
+        Subject::Configuration(machine) => advisor.configuration(machine, reason),
         Subject::Operation(operation) => advisor.operation(operation, matter),
         // A reboot would be refused.
         Subject::Unbooted(machine) if is_unreachable(machine) => advisor.unready(machine),
@@ -395,7 +396,7 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
             let (text, command) = correct_patch(patch);
             advisor.run(text, command)
         }
-        Subject::Rollouts => advisor.stopped_rollouts(&matter.on.reason),
+        Subject::Rollouts => advisor.stopped_rollouts(reason),
         Subject::NotWiped(entry) => advisor.not_wiped(entry),
         Subject::Abandoned(entry) => advisor.abandoned(entry),
     }

@@ -1,14 +1,13 @@
 //! One finding, and whether it needs a person.
 
 use ichor_api::cluster::{AbandonedRemoval, NotWiped};
-use ichor_api::conditions::{
-    BlockedReason as Reason, ConfigurationReason, READY, REMOVAL, RolloutReason,
-};
+use ichor_api::conditions::{READY, REMOVAL};
 use ichor_api::machine::{BudgetStatus, DrainStatus};
 use ichor_api::operation::OperationPhase;
+use ichor_api::reason::Reason;
 use ichor_api::recovery::LossKind;
 use ichor_api::restore::HeldWorkKind;
-use ichor_api::{Condition, TalosConfigPatch, TalosMachine, TalosOperation, reason};
+use ichor_api::{Condition, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_rollout::{stored::is_slow_start, workloads};
 use ichor_text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -27,7 +26,7 @@ pub struct Activity {
     /// The object's name.
     pub name: String,
     /// The condition's reason.
-    pub reason: String,
+    pub reason: Reason,
     /// Whether the work is progressing. Otherwise it is waiting or needs attention.
     pub moving: bool,
     /// When this state began.
@@ -82,7 +81,7 @@ impl<'a> Subject<'a> {
     pub(crate) fn finding(
         self,
         name: &str,
-        reason: impl std::fmt::Display,
+        reason: impl Into<Reason>,
         message: impl Into<String>,
     ) -> Finding<'a> {
         let kind = match self {
@@ -94,7 +93,7 @@ impl<'a> Subject<'a> {
         let on = Activity {
             kind,
             name: name.to_owned(),
-            reason: reason.to_string(),
+            reason: reason.into(),
             moving: false,
             since: None,
             message: message.into(),
@@ -104,7 +103,7 @@ impl<'a> Subject<'a> {
 
     /// The finding that `condition` reports.
     pub(crate) fn reporting(self, name: &str, condition: &Condition) -> Finding<'a> {
-        self.finding(name, &condition.reason, &condition.message)
+        self.finding(name, condition.reason, &condition.message)
             .since(&condition.last_transition_time)
     }
 }
@@ -127,7 +126,7 @@ impl Finding<'_> {
             held.any(|work| work.kind == kind && work.name == name_of(&machine.metadata))
         };
         match self.subject {
-            _ if self.on.reason == Reason::Restored.as_str() => true,
+            _ if self.on.reason == Reason::Restored => true,
             Subject::Configuration(machine) => {
                 self.on.moving && holds(HeldWorkKind::Configuration, machine)
             }
@@ -140,8 +139,7 @@ impl Finding<'_> {
 
     /// Whether a step that reports progress has outlasted its bound.
     pub(crate) fn is_overdue(&self, group: &Group<'_>) -> bool {
-        let Some(bound) = reason::Reason::parse(&self.on.reason).and_then(reason::Reason::bound)
-        else {
+        let Some(bound) = self.on.reason.bound() else {
             return false;
         };
         // `since` can include the earlier steps.
@@ -169,26 +167,27 @@ impl Finding<'_> {
                 .flat_map(|record| &record.losses);
             // Waiting does not bring a Node name back.
             return own.any(|loss| {
-                loss.kind == LossKind::NodeName
-                    || reason::needs_action(&self.on.reason, age(&loss.since))
+                loss.kind == LossKind::NodeName || self.on.reason.needs_action(age(&loss.since))
             }) || machine
                 .workload_losses()
                 .iter()
                 .any(|loss| workloads::needs_action(loss, age(&loss.since)));
         }
-        let needs_action = reason::needs_action(&self.on.reason, group.age(self.on.since.as_ref()))
-            && !is_slow_start(&self.on.reason, group.machines.iter().copied(), age);
+        let needs_action = self
+            .on
+            .reason
+            .needs_action(group.age(self.on.since.as_ref()))
+            && !is_slow_start(self.on.reason, group.machines.iter().copied(), age);
         let Subject::Operation(operation) = self.subject else {
             return !self.on.moving && needs_action;
         };
-        let is_reason = |reason: RolloutReason| self.on.reason == reason.as_str();
         !self.on.moving
             && match operation.phase() {
                 // A single request that expired leaves nothing to repair.
                 OperationPhase::Failed => operation.is_rollout() || operation.is_automatic(),
-                OperationPhase::Paused => !is_reason(RolloutReason::RolloutPaused),
+                OperationPhase::Paused => self.on.reason != Reason::RolloutPaused,
                 // A machine in flight will free a slot.
-                OperationPhase::Running if is_reason(RolloutReason::MaxUnavailable) => false,
+                OperationPhase::Running if self.on.reason == Reason::MaxUnavailable => false,
                 _ => needs_action,
             }
     }
@@ -200,7 +199,7 @@ impl Finding<'_> {
 
     /// The cause in brief. For a blocked drain, counts replace the agent's full list of pods.
     pub fn cause(&self) -> String {
-        let blocked = self.on.reason == Reason::DrainFailed.as_str();
+        let blocked = self.on.reason == Reason::DrainFailed;
         let drain = match self.subject {
             Subject::Machine(machine) if blocked => machine.drain_under_way(),
             _ => None,
@@ -227,24 +226,22 @@ impl Finding<'_> {
 
     /// Whether the fault `root` is the cause of this finding.
     pub fn follows_from(&self, root: &Self) -> bool {
-        use reason::Reason::{
+        use Reason::{
             AwaitingDaemonSets, DaemonSetNotReady, EtcdUnhealthy, MaxUnavailable, NotRecovered,
         };
         !self.is_root()
-            && match (reason::Reason::parse(&self.on.reason), root.subject) {
-                (Some(NotRecovered), Subject::Damaged(_)) => true,
-                (Some(AwaitingDaemonSets | DaemonSetNotReady), _) => self.on.name == root.on.name,
-                (Some(EtcdUnhealthy), Subject::Machine(m)) => m.is_control_plane() && !m.is(READY),
-                (Some(MaxUnavailable), Subject::Machine(m)) => {
-                    !m.is_control_plane() && !m.is(READY)
-                }
+            && match (self.on.reason, root.subject) {
+                (NotRecovered, Subject::Damaged(_)) => true,
+                (AwaitingDaemonSets | DaemonSetNotReady, _) => self.on.name == root.on.name,
+                (EtcdUnhealthy, Subject::Machine(m)) => m.is_control_plane() && !m.is(READY),
+                (MaxUnavailable, Subject::Machine(m)) => !m.is_control_plane() && !m.is(READY),
                 _ => false,
             }
     }
 
     /// Whether the machine lacks a change only because another machine failed to boot with it.
     pub(crate) fn is_withheld(&self) -> bool {
-        self.on.reason == ConfigurationReason::Reverted.as_str()
+        self.on.reason == Reason::Reverted
             && matches!(self.subject, Subject::Configuration(m) if m.boot_failure().is_none())
     }
 
@@ -257,10 +254,10 @@ impl Finding<'_> {
     pub fn title(&self, clock: Clock) -> String {
         let reason = if self.is_withheld() {
             "change withheld"
-        } else if self.is_paused() && self.on.reason == OperationPhase::Complete.as_str() {
+        } else if self.is_paused() && self.on.reason == Reason::Complete {
             "recovered"
         } else {
-            &self.on.reason
+            self.on.reason.as_str()
         };
         let lasting = clock.lasting(self.on.since.as_ref());
         printable(&format!("{}: {reason}{lasting}", self.on.name)).into_owned()
@@ -268,16 +265,14 @@ impl Finding<'_> {
 
     /// The [title](Self::title), and whether the work has paused or is being retried.
     pub fn headline(&self, clock: Clock) -> String {
-        let state = if self.is_paused()
-            && !self.on.moving
-            && self.on.reason != RolloutReason::RolloutPaused.as_str()
-        {
-            " (paused)"
-        } else if self.on.reason == Reason::DrainFailed.as_str() {
-            " (retrying)"
-        } else {
-            ""
-        };
+        let state =
+            if self.is_paused() && !self.on.moving && self.on.reason != Reason::RolloutPaused {
+                " (paused)"
+            } else if self.on.reason == Reason::DrainFailed {
+                " (retrying)"
+            } else {
+                ""
+            };
         self.title(clock) + state
     }
 }

@@ -10,14 +10,13 @@ pub(crate) mod upgrade;
 pub(crate) mod waits;
 
 use ichor_api::TalosMachine;
-use ichor_api::conditions::{
-    BlockedReason as Reason, ClusterReason, MachineReadyReason, READY, UpgradeReason,
-};
+use ichor_api::conditions::{ClusterReason, MachineReadyReason, READY, UpgradeReason};
+use ichor_api::reason::Reason;
 use ichor_text::abridged;
 
 use self::cluster::clusters_own;
 pub use self::cluster::{
-    MISSING, agent, backup_problem, migration_hold, obstacles, restore_hold, reverted_override,
+    agent, backup_problem, migration_hold, obstacles, restore_hold, reverted_override,
 };
 pub use self::machine::{
     awaiting_power_on, configuration, control_plane, damage, is_joining, join, since, unready,
@@ -53,7 +52,7 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
                 "Ichor has finished with this machine, but another controller's finalizer blocks the deletion of the TalosMachine: {}",
                 finalizers.join(", ")
             );
-            let kept = subject.finding(name, "ForeignFinalizer", message);
+            let kept = subject.finding(name, Reason::ForeignFinalizer, message);
             found.push(kept.since(&machine.metadata.deletion_timestamp));
         } else if machine.is_being_deleted() {
             found.push(removal(machine));
@@ -93,12 +92,12 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
     found.extend(waits::no_progress(&found, group));
     // These findings cause others, whose commands would not help.
     found.sort_by_key(|finding| match finding.subject {
-        Subject::Cluster if finding.on.reason == Reason::CredentialsInvalid.as_str() => 0,
+        Subject::Cluster if finding.on.reason == Reason::CredentialsInvalid => 0,
         Subject::Machine(machine) if has_moved(machine) => 1,
         Subject::Cluster if !is_about_versions(finding) => 2,
         Subject::Damaged(_) => 3,
         // Resuming helps only after the skipped machine has been repaired.
-        Subject::Cluster if finding.on.reason == UpgradeReason::MachineSkipped.as_str() => 5,
+        Subject::Cluster if finding.on.reason == UpgradeReason::MachineSkipped => 5,
         _ => 4,
     });
     found
@@ -115,7 +114,7 @@ fn has_moved(machine: &TalosMachine) -> bool {
 fn is_about_versions(finding: &Finding<'_>) -> bool {
     use UpgradeReason::{IchorUpgraded, ObserveMode, Restored};
     !matches!(
-        UpgradeReason::parse(&finding.on.reason),
+        UpgradeReason::of(finding.on.reason),
         None | Some(IchorUpgraded | ObserveMode | Restored)
     )
 }
@@ -157,7 +156,7 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         ClusterReason::NotWipedSeenAgain,
     ];
     found.retain(|matter| {
-        let reason = ClusterReason::parse(&matter.on.reason);
+        let reason = ClusterReason::of(matter.on.reason);
         !matches!(matter.subject, Subject::Cluster)
             || reason.is_none_or(|reason| !summed_up.contains(&reason))
     });
@@ -173,13 +172,13 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         };
         let message =
             format!("the removal was abandoned{at} because its finalizer was removed{node}");
-        let finding = Subject::Abandoned(entry).finding(&entry.machine, "Abandoned", message);
+        let finding = Subject::Abandoned(entry).finding(&entry.machine, Reason::Abandoned, message);
         found.push(finding.since(&entry.since));
     }
     for entry in &status.not_wiped {
         let (reason, since, message) = match &entry.seen_again_at {
             Some(_) => (
-                "SeenAgain",
+                Reason::SeenAgain,
                 &entry.seen_again_at,
                 format!(
                     "the machine was removed without being wiped, and is running again at {}",
@@ -187,7 +186,7 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
                 ),
             ),
             None => (
-                "NotWiped",
+                Reason::NotWiped,
                 &entry.since,
                 "the machine was removed without being wiped, so its disk still has cluster data and credentials".to_owned(),
             ),

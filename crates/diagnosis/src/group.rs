@@ -134,7 +134,7 @@ impl<'a> Group<'a> {
     pub fn agents_silence(&self, clock: Clock) -> Option<String> {
         let cluster = self.cluster?;
         let ready = cluster.condition(READY);
-        let ready = ready.and_then(|ready| ClusterReason::parse(&ready.reason));
+        let ready = ready.and_then(|ready| ClusterReason::of(ready.reason));
         let seen = self.etcd().and_then(|etcd| etcd.observed_at.as_ref());
         // A later status is from an agent that has just been elected, or that runs without an election.
         if let Some(since) = &self.leaderless_since

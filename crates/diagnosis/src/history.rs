@@ -16,9 +16,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::TalosMachine;
-use ichor_api::history::{
-    ChangeCause, ChangeRecord, ChangeResult, ChangeType, TalosHistoryStatus, TalosTarget,
-};
+use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType, TalosHistoryStatus, TalosTarget};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::reason::{Reason, Remedy};
 use ichor_api::recovery::LossKind;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -48,13 +47,13 @@ pub struct Present<'g> {
     /// The state of the change.
     pub state: State,
     /// Why the change is not running.
-    pub cause: Option<ChangeCause>,
+    pub cause: Option<Obstacle>,
     /// The finding that decides the state.
     pub finding: Option<Finding<'g>>,
 }
 
 impl<'g> Present<'g> {
-    fn blocked(cause: ChangeCause, finding: Option<Finding<'g>>) -> Self {
+    fn blocked(cause: Obstacle, finding: Option<Finding<'g>>) -> Self {
         Self {
             state: State::NeedsAction,
             cause: Some(cause),
@@ -168,7 +167,7 @@ impl<'g> Log<'_, 'g> {
             .min_by_key(|finding| finding.state(self.group));
         let state = first.map_or(State::Waiting, |finding| finding.state(self.group));
         let cause = first
-            .filter(|own| state != State::Running && own.on.reason != Reason::Waiting.as_str())
+            .filter(|own| state != State::Running && own.on.reason != Reason::Waiting)
             .map(|finding| self.cause(finding));
         Present {
             state,
@@ -181,22 +180,22 @@ impl<'g> Log<'_, 'g> {
     fn follow(&mut self, mut change: ChangeRecord, present: Present<'g>) -> bool {
         if let Some(cause) = present.cause.clone() {
             let state = present.state;
-            let reason = Reason::parse(&cause.reason);
+            let reason = cause.reason;
             let is_held = |o: &ichor_api::TalosOperation| o.status.iter().any(|s| s.hold.is_some());
             let is_lasting = present.finding.iter().all(|finding| {
                 matches!(finding.subject, Subject::Operation(o) if is_held(o))
                     || finding.on.since.iter().all(|since| self.has_lasted(since))
             });
             // These reasons only follow from an earlier problem.
-            let is_sequel = change.cause.is_some()
-                && matches!(reason, Some(Reason::Complete | Reason::NotRecovered));
+            let is_sequel =
+                change.cause.is_some() && matches!(reason, Reason::Complete | Reason::NotRecovered);
             if state == State::NeedsAction && is_lasting && !is_sequel {
                 set_cause(&mut change, cause);
             } else if change.cause.is_none()
                 && !change.machines.is_empty()
-                && (state == State::Paused || reason == Some(Reason::WindowClosed))
+                && (state == State::Paused || reason == Reason::WindowClosed)
             {
-                change.cause = Some(brief_cause(&cause.reason, ""));
+                change.cause = Some(Obstacle::new(cause.reason, ""));
             }
         }
         self.present.insert(change.id.clone(), present);
@@ -207,12 +206,10 @@ impl<'g> Log<'_, 'g> {
         seconds_between(since, self.now.0) >= LASTING
     }
 
-    fn cause(&self, finding: &Finding<'_>) -> ChangeCause {
+    fn cause(&self, finding: &Finding<'_>) -> Obstacle {
         let machine = self.group.machine(&finding.on.name);
-        let mut cause = brief_cause(
-            &finding.on.reason,
-            machine.map_or("", |m| name_of(&m.metadata)),
-        );
+        let mut cause =
+            Obstacle::new(finding.on.reason, "").on(machine.map_or("", |m| name_of(&m.metadata)));
         if !self.may_quote_patch(finding) {
             cause.message = finding.bare_cause();
         }
@@ -221,8 +218,8 @@ impl<'g> Log<'_, 'g> {
 
     /// Talos and its services quote settings in their errors.
     fn may_quote_patch(&self, finding: &Finding<'_>) -> bool {
-        let reason = Reason::parse(&finding.on.reason);
-        let remedy = reason.and_then(Reason::remedy);
+        let reason = finding.on.reason;
+        let remedy = reason.remedy();
         let is_reconfigured = |m: &&TalosMachine| {
             m.waits_for_boot()
                 || m.boot_failure().is_some()
@@ -235,7 +232,7 @@ impl<'g> Log<'_, 'g> {
             .filter_map(|m| m.damage())
             .flat_map(|own| &own.losses);
         match (remedy, finding.subject) {
-            _ if reason == Some(Reason::NotRecovered) => {
+            _ if reason == Reason::NotRecovered => {
                 losses.any(|loss| loss.kind == LossKind::NodeName)
             }
             (
@@ -250,22 +247,13 @@ impl<'g> Log<'_, 'g> {
             (Some(Remedy::CorrectPatch), _)
             | (_, Subject::Configuration(_) | Subject::Patch(_)) => true,
             (_, Subject::Machine(machine)) => !machine.is_being_deleted(),
-            _ => {
-                reason != Some(Reason::WindowClosed)
-                    && self.group.machines.iter().any(is_reconfigured)
-            }
+            _ => reason != Reason::WindowClosed && self.group.machines.iter().any(is_reconfigured),
         }
     }
 }
 
-fn brief_cause(reason: &str, machine: &str) -> ChangeCause {
-    let mut cause = ChangeCause::default();
-    (cause.reason, cause.machine) = (reason.to_owned(), machine.to_owned());
-    cause
-}
-
 /// Keeps the first message of a problem, because its counters and ages would cause further writes.
-fn set_cause(change: &mut ChangeRecord, cause: ChangeCause) {
+fn set_cause(change: &mut ChangeRecord, cause: Obstacle) {
     if change.cause.as_ref().is_none_or(|own| {
         own.message.is_empty() || (&own.reason, &own.machine) != (&cause.reason, &cause.machine)
     }) {

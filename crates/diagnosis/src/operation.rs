@@ -5,7 +5,7 @@ use std::time::Duration;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, MachineReadyReason, PROGRESSING, READY, RolloutReason};
 use ichor_api::operation::{NodeAction, OperationMachine, OperationPhase};
-use ichor_api::reason::{Class, Reason, is_obstacle};
+use ichor_api::reason::Reason;
 use ichor_api::{Condition, TalosMachine, TalosOperation};
 use ichor_text::count;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -13,11 +13,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use crate::age::seconds_between;
 use crate::objects::{self, name_of};
 use crate::{Finding, Group, Subject};
-
-/// The reason while a canceled automatic rollout is held.
-pub const HELD: &str = "RolloutHeld";
-/// The reason for a rollout that was canceled partway.
-pub const CANCELED: &str = "RolloutCanceled";
 
 /// The agent notices within this many seconds that a machine is off.
 const NOTICED: i64 = 120;
@@ -64,27 +59,27 @@ pub(crate) fn progressing(operation: &TalosOperation) -> Option<&Condition> {
 
 /// Whether the agent has accepted the operation, but has not checked its first machine yet.
 pub fn is_starting(operation: &TalosOperation) -> bool {
-    progressing(operation).is_some_and(|c| c.reason == OperationPhase::Pending.as_str())
+    progressing(operation).is_some_and(|c| c.reason == Reason::Pending)
 }
 
 /// Whether a rollout has finished one machine, and has not checked the next one yet.
 pub fn is_between_machines(operation: &TalosOperation) -> bool {
-    progressing(operation).is_some_and(|c| c.reason == OperationPhase::Running.as_str())
+    progressing(operation).is_some_and(|c| c.reason == Reason::Running)
 }
 
 /// The reason for which an unfinished operation makes no progress, if it makes none.
-pub fn stopped_for(operation: &TalosOperation) -> Option<&str> {
-    let (reason, phase) = (progressing(operation)?.reason.as_str(), operation.phase());
-    let awaits_machine = matches!(Reason::parse(reason), Some(Reason::AwaitingDaemonSets));
-    (!phase.is_over() && (phase == OperationPhase::Paused || awaits_machine || is_wait(reason)))
+pub fn stopped_for(operation: &TalosOperation) -> Option<Reason> {
+    let (reason, phase) = (progressing(operation)?.reason, operation.phase());
+    let awaits_machine = reason == Reason::AwaitingDaemonSets;
+    (!phase.is_over() && (phase == OperationPhase::Paused || awaits_machine || reason.is_wait()))
         .then_some(reason)
 }
 
 /// Whether a user's `resume` or `start` would let the operation continue.
 pub fn awaits_user(operation: &TalosOperation) -> bool {
-    let reason = progressing(operation).and_then(|c| Reason::parse(&c.reason));
+    let reason = progressing(operation).map(|c| c.reason).unwrap_or_default();
     operation.phase() == OperationPhase::Paused
-        || matches!(reason, Some(Reason::WindowClosed | Reason::RolloutPaused))
+        || matches!(reason, Reason::WindowClosed | Reason::RolloutPaused)
 }
 
 /// The state of the whole operation, reported under `name`.
@@ -92,17 +87,17 @@ fn overall<'a>(operation: &'a TalosOperation, name: &str) -> Finding<'a> {
     let (action, phase) = (action(operation), operation.phase());
     let subject = Subject::Operation(operation);
     let report =
-        |reason: &str, text: &str| subject.finding(name, reason, format!("{action}: {text}"));
+        |reason: Reason, text: &str| subject.finding(name, reason, format!("{action}: {text}"));
     match (&operation.status, progressing(operation)) {
         (Some(status), _) if phase == OperationPhase::Failed => {
-            report("Failed", &status.message).since(&status.finished_at)
+            report(Reason::Failed, &status.message).since(&status.finished_at)
         }
         _ if let Some(obstacle) = operation.current_obstacle() => {
-            report(&obstacle.reason, &obstacle.message).since(&obstacle.since)
+            report(obstacle.reason, &obstacle.message).since(&obstacle.since)
         }
-        (_, Some(step)) if !is_starting(operation) => report(&step.reason, &step.message)
+        (_, Some(step)) if !is_starting(operation) => report(step.reason, &step.message)
             .since(&step.last_transition_time)
-            .moving(phase == OperationPhase::Running && !is_wait(&step.reason)),
+            .moving(phase == OperationPhase::Running && !step.reason.is_wait()),
         _ => {
             let message = format!("{action} requested; waiting for the agent");
             let finding = subject.finding(name, Reason::Pending, message).moving(true);
@@ -125,18 +120,13 @@ pub fn own_findings(operation: &TalosOperation) -> Vec<Finding<'_>> {
     found
 }
 
-fn is_wait(reason: &str) -> bool {
-    let class = Reason::parse(reason).map(|reason| reason.class(Duration::ZERO));
-    class.is_some_and(|class| class != Class::Progressing)
-}
-
 /// Whether the machine is in flight, failed or blocked, and not just waiting for its turn.
 fn stands_out(entry: &OperationMachine) -> bool {
     match entry.phase {
         OperationPhase::Running | OperationPhase::Paused | OperationPhase::Unknown => true,
         OperationPhase::Pending => {
-            BlockedReason::parse(&entry.reason).is_some()
-                || (is_obstacle(&entry.reason) && RolloutReason::parse(&entry.reason).is_none())
+            BlockedReason::of(entry.reason).is_some()
+                || (entry.reason.is_obstacle() && RolloutReason::of(entry.reason).is_none())
         }
         OperationPhase::Complete | OperationPhase::Failed => false,
     }
@@ -149,9 +139,9 @@ fn on_machine<'a>(operation: &'a TalosOperation, name: &str) -> Option<Finding<'
     let entry = operation.entry(name).filter(|entry| stands_out(entry))?;
     let message = format!("{}: {}", action(operation), entry.message);
     let finding = Subject::Operation(operation)
-        .finding(name, &entry.reason, message)
+        .finding(name, entry.reason, message)
         .since(entry.blocked_since.as_ref().or(entry.started_at.as_ref()));
-    Some(finding.moving(entry.phase == OperationPhase::Running && !is_wait(&entry.reason)))
+    Some(finding.moving(entry.phase == OperationPhase::Running && !entry.reason.is_wait()))
 }
 
 /// The unfinished operation on `machine`, or the shutdown that powered it off.
@@ -170,7 +160,7 @@ fn powered_off<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Finding<
     let name = name_of(&machine.metadata);
     let ready = machine
         .condition(READY)
-        .filter(|ready| ready.reason == MachineReadyReason::NodeUnreachable.as_str())?;
+        .filter(|ready| ready.reason == MachineReadyReason::NodeUnreachable)?;
     group.operations.iter().find_map(|operation| {
         let at = operation.status.as_ref()?.finished_at.as_ref()?;
         let is_off = single_machine(operation) == Some(name)
@@ -241,7 +231,7 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
                 operation.is_rollout()
                     && !machines.any(|entry| {
                         matter.on.moving
-                            || entry.reason.is_empty()
+                            || entry.reason.is_unset()
                             || entry.reason == matter.on.reason
                     })
             }
@@ -259,8 +249,8 @@ fn paused_by(operation: &TalosOperation) -> Option<&str> {
         .filter(|entry| entry.phase == OperationPhase::Failed);
     let last = failed.max_by_key(|entry| entry.finished_at.as_ref())?;
     (operation.phase() == OperationPhase::Paused
-        && progressing(operation)?.reason == OperationPhase::Failed.as_str())
-    .then_some(last.name.as_str())
+        && progressing(operation)?.reason == Reason::Failed)
+        .then_some(last.name.as_str())
 }
 
 /// Whether the machine has had another operation since `at`, or the cluster another rollout.
@@ -291,19 +281,19 @@ fn stopped_rollouts<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
     let Some(cluster) = group.cluster else {
         return found;
     };
-    let mut add = |reason: &str, message: String| {
+    let mut add = |reason: Reason, message: String| {
         found.push(Subject::Rollouts.finding(group.name, reason, message));
     };
     if cluster.rollout().paused {
         add(
-            RolloutReason::RolloutPaused.as_str(),
+            Reason::RolloutPaused,
             "spec.rollout.paused stops automatic rollouts, except settings that restart nothing"
                 .to_owned(),
         );
     }
     if let Some(hold) = objects::hold(cluster) {
         add(
-            HELD,
+            Reason::RolloutHeld,
             format!(
                 "the automatic reboot {} was canceled, and does not restart until the pending configuration changes",
                 hold.operation
@@ -320,7 +310,7 @@ fn stopped_rollouts<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
     {
         let total = count(last.done.len() + last.remaining.len(), "machine");
         add(
-            CANCELED,
+            Reason::RolloutCanceled,
             format!(
                 "{} was canceled after {} of {total}",
                 last.operation,

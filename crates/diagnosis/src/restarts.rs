@@ -21,10 +21,10 @@ pub fn expected<'a>(group: &Group<'a>) -> Vec<&'a TalosMachine> {
             // The machine still runs all of its pods.
             let is_pulling = operation
                 .entry(name_of(&machine.metadata))
-                .is_some_and(|entry| entry.reason == PullingInstaller.as_str());
+                .is_some_and(|entry| entry.reason == PullingInstaller);
             !is_pulling && request.all(|node| node.action == NodeAction::Reboot)
         });
-        let is_sending = |change: Finding<'_>| change.on.reason == Sending.as_str();
+        let is_sending = |change: Finding<'_>| change.on.reason == Sending;
         let is_configured =
             is_restarting(machine) && findings::configuration(machine).is_some_and(is_sending);
         (is_rebooting || is_configured)

@@ -52,29 +52,23 @@ impl State {
 impl Finding<'_> {
     /// The state of the work that the finding is about.
     pub fn state(&self, group: &Group<'_>) -> State {
-        let reason = Reason::parse(&self.on.reason);
-        let runs = reason.is_some_and(|reason| reason.class(Duration::ZERO) == Class::Progressing);
+        let reason = self.on.reason;
+        let runs = reason.class(Duration::ZERO) == Class::Progressing;
         match reason {
             _ if self.is_urgent(group) => State::NeedsAction,
-            Some(Reason::RolloutPaused | Reason::RolloutHeld | Reason::ObserveMode) => {
-                State::Paused
-            }
-            Some(Reason::Failed | Reason::RolloutCanceled | Reason::NotWiped) => State::Done,
-            Some(Reason::PoweredOff) if matches!(self.subject, Subject::Operation(_)) => {
-                State::Done
-            }
-            Some(Reason::Pending) => State::Waiting,
-            Some(Reason::Waiting)
+            Reason::RolloutPaused | Reason::RolloutHeld | Reason::ObserveMode => State::Paused,
+            Reason::Failed | Reason::RolloutCanceled | Reason::NotWiped => State::Done,
+            Reason::PoweredOff if matches!(self.subject, Subject::Operation(_)) => State::Done,
+            Reason::Pending => State::Waiting,
+            Reason::Waiting
                 if let Subject::Configuration(machine) = self.subject
                     && machine
                         .configuration_obstacle()
-                        .is_some_and(|gate| gate.reason == Reason::RolloutPaused.as_str()) =>
+                        .is_some_and(|gate| gate.reason == Reason::RolloutPaused) =>
             {
                 State::Paused
             }
-            _ if runs || (self.on.moving && !reason.is_some_and(Reason::is_queued)) => {
-                State::Running
-            }
+            _ if runs || (self.on.moving && !reason.is_queued()) => State::Running,
             _ => State::Waiting,
         }
     }

@@ -51,17 +51,17 @@ impl<'a> Patching<'a> {
                     && !reports_held_change(m))
         };
         // The record of a closed window or a pause stays until the machine's next pass.
-        let has_ended = |reason: &str| match Reason::parse(reason) {
-            Some(Reason::WindowClosed | Reason::RolloutPaused) => is_open(cluster, self.now),
+        let has_ended = |reason| match reason {
+            Reason::WindowClosed | Reason::RolloutPaused => is_open(cluster, self.now),
             // The upgrade that was started with these patches has just passed the same checks.
-            Some(Reason::HealthCheckFailed) => Start::of(&cluster.metadata, cluster, self.now)
+            Reason::HealthCheckFailed => Start::of(&cluster.metadata, cluster, self.now)
                 .is_some_and(|start| start.operation.is_some()),
             _ => false,
         };
         let is_blocked = is_stopped(machine)
             || machine
                 .configuration_obstacle()
-                .is_some_and(|stored| !has_ended(&stored.reason))
+                .is_some_and(|stored| !has_ended(stored.reason))
             || machine
                 .installer_facts()
                 .is_some_and(|facts| facts.staged_configuration && !machine.waits_for_boot());

@@ -175,7 +175,7 @@ fn failure(machine: &TalosMachine) -> Option<Failure> {
 
 /// The reason of the `ConfigApplied` condition.
 pub fn reported_reason(machine: &TalosMachine) -> Option<Reason> {
-    Reason::parse(&machine.condition(CONFIG_APPLIED)?.reason)
+    Reason::of(machine.condition(CONFIG_APPLIED)?.reason)
 }
 
 /// Whether the `ConfigApplied` condition describes one setting, not the machine as a whole.
@@ -184,7 +184,7 @@ pub fn reports_setting(machine: &TalosMachine) -> bool {
         return false;
     };
     match (
-        Reason::parse(&applied.reason),
+        Reason::of(applied.reason),
         machine.condition(CONFIG_BLOCKED),
     ) {
         (Some(Reason::NeedsUpgrade | Reason::NeedsFile), _) => true,

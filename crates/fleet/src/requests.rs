@@ -153,9 +153,7 @@ pub(crate) fn states<'o>(
         _ if entry.recovered_at.as_ref().is_some_and(is_overdue) => State::Stalled,
         _ if entry.recovered_at.is_some() => State::Recovering,
         // The procedure reports a pause only after the previous boot has ended.
-        _ if entry.boot_id.is_some() && entry.reason == Reason::RolloutPaused.as_str() => {
-            State::Booting
-        }
+        _ if entry.boot_id.is_some() && entry.reason == Reason::RolloutPaused => State::Booting,
         _ if entry.boot_id.is_some() => State::Leaving,
         OperationPhase::Running | OperationPhase::Unknown => State::Draining,
         // Earlier releases could send a call before they reported any progress.
@@ -167,7 +165,7 @@ pub(crate) fn states<'o>(
 
 /// Whether the machine's call got no response, and its outcome is still unknown.
 pub fn is_sending(entry: &OperationMachine) -> bool {
-    entry.boot_id.is_none() && entry.reason == Reason::ComingBack.as_str()
+    entry.boot_id.is_none() && entry.reason == Reason::ComingBack
 }
 
 /// The rest of `delay`. Stored times are truncated to seconds, which must not shorten it.

@@ -52,9 +52,9 @@ pub fn disrupted<'m>(
     operations: &[&TalosOperation],
 ) -> Vec<&'m TalosMachine> {
     let is_disrupted = |machine: &&TalosMachine| {
-        let reason = machine.condition(CONFIG_APPLIED).map(|c| c.reason.as_str());
+        let reason = machine.condition(CONFIG_APPLIED).map(|c| c.reason);
         let work = || Machine::of(machine, None, operations.iter().copied()).work;
-        let restarts = is_restarting(machine) && reason != Some(NotWell.as_str());
+        let restarts = is_restarting(machine) && reason != Some(NotWell.into());
         is_member(machine) && (restarts || (!operations.is_empty() && work() == Work::AwaitsPods))
     };
     machines.into_iter().filter(is_disrupted).collect()

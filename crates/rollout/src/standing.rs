@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ichor_api::reason::{Reason, needs_action};
+use ichor_api::reason::Reason;
 use ichor_api::recovery::{Loss, LossKind, Recovery};
 use ichor_api::rollout::AwaitedDaemonSet;
 use jiff::Timestamp;
@@ -269,7 +269,7 @@ pub fn is_undone_by(record: &Recovery, entries: &[String]) -> bool {
 
 /// Whether the loss has outlasted the recovery from an ordinary restart.
 pub fn is_lasting(loss: &Loss, now: Timestamp) -> bool {
-    needs_action(Reason::NotRecovered.as_str(), age(&loss.since, now))
+    Reason::NotRecovered.needs_action(age(&loss.since, now))
 }
 
 pub fn is_same(a: &AwaitedDaemonSet, b: &AwaitedDaemonSet) -> bool {

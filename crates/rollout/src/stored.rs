@@ -66,9 +66,7 @@ impl Machine {
             work = work.max(match (is_open, entry.phase, &entry.recovered_at) {
                 (true, Running, None) => Work::InFlight,
                 (true, Running, _) => Work::AwaitsPods,
-                (true, Paused, Some(_)) if entry.reason != FallbackBoot.as_str() => {
-                    Work::PodsOverdue
-                }
+                (true, Paused, Some(_)) if entry.reason != FallbackBoot => Work::PodsOverdue,
                 _ => Work::Idle,
             });
         }
@@ -200,7 +198,7 @@ pub fn staged(machine: &TalosMachine) -> impl Iterator<Item = &ConfigurationEntr
 
 /// Whether `reason` is a wait for pods that may only be slow to start, and so needs no action yet.
 pub fn is_slow_start<'m>(
-    reason: &str,
+    reason: Reason,
     machines: impl Iterator<Item = &'m TalosMachine> + Clone,
     age: impl Fn(&Time) -> std::time::Duration,
 ) -> bool {
@@ -208,7 +206,7 @@ pub fn is_slow_start<'m>(
         .clone()
         .flat_map(TalosMachine::workload_losses)
         .peekable();
-    reason == Reason::NotRecovered.as_str()
+    reason == Reason::NotRecovered
         && losses.peek().is_some()
         && !losses.any(|loss| crate::workloads::needs_action(loss, age(&loss.since)))
         && machines.into_iter().all(|m| m.blocking_loss().is_none())

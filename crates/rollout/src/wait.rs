@@ -1,6 +1,7 @@
 //! Every cause for which a machine can wait, with its reason and its message.
 
 use ichor_api::conditions::RolloutReason;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::reason::Reason;
 use ichor_schedule::window::Closed;
 
@@ -93,6 +94,21 @@ impl Wait {
             Self::Workload { .. } => (Gate::Workloads, Reason::WorkloadsNotReady),
             Self::LastNode(_) => (Gate::LastNode, Reason::LastWorker),
         }
+    }
+}
+
+impl From<&Wait> for Obstacle {
+    fn from(wait: &Wait) -> Self {
+        let mut obstacle = Self::new(wait.reason(), wait.to_string());
+        match wait {
+            Wait::Storage(problem) => obstacle.objects.clone_from(&problem.objects),
+            Wait::Unavailable(workers) => obstacle.machines.clone_from(workers),
+            Wait::Loss { machine, .. } | Wait::Workload { machine, .. } => {
+                obstacle.machines.push(machine.clone());
+            }
+            _ => {}
+        }
+        obstacle
     }
 }
 

@@ -66,7 +66,7 @@ pub fn recorded_as_no_voter(machine: &TalosMachine) -> bool {
         joined.status == ConditionStatus::False
             && [NotJoinedReason::NeverVoter, NotJoinedReason::MemberGone]
                 .iter()
-                .any(|reason| joined.reason == reason.as_str())
+                .any(|reason| joined.reason == *reason)
     })
 }
 
@@ -79,7 +79,7 @@ pub fn leave_confirmed(machine: &TalosMachine) -> bool {
 /// excludes those that have left etcd, those that only a foreign finalizer keeps, and duplicate
 /// objects for another's machine. Any of these would otherwise block all workers indefinitely.
 pub fn stable_count<'m>(machines: impl IntoIterator<Item = &'m TalosMachine>) -> usize {
-    let duplicate = MachineReadyReason::DuplicateMachine.as_str();
+    let duplicate = MachineReadyReason::DuplicateMachine;
     let is_second = |m: &TalosMachine| {
         m.identity().node_id.is_none() && m.condition(READY).is_some_and(|c| c.reason == duplicate)
     };
@@ -206,7 +206,7 @@ mod tests {
             &mut status.conditions,
             READY,
             ConditionStatus::False,
-            MachineReadyReason::DuplicateMachine.as_str(),
+            MachineReadyReason::DuplicateMachine.into(),
             "it is cp-1's",
             None,
             crate::testing::time().0,

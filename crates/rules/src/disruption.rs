@@ -112,5 +112,5 @@ pub fn duplicate(message: String) -> Check {
 /// Describes another TalosCluster that manages the same etcd, if the cluster's status reports one.
 pub fn reported_duplicate(cluster: &TalosCluster) -> Option<&str> {
     let healthy = cluster.condition(HEALTHY)?;
-    (healthy.reason == ClusterReason::DuplicateCluster.as_str()).then_some(healthy.message.as_str())
+    (healthy.reason == ClusterReason::DuplicateCluster).then_some(healthy.message.as_str())
 }

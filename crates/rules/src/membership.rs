@@ -23,7 +23,7 @@ pub enum Membership {
 /// The membership of `machine`.
 pub fn membership(machine: &TalosMachine) -> Membership {
     let ready = machine.condition(READY);
-    let is_blank = ready.is_some_and(|c| c.reason == MachineReadyReason::Maintenance.as_str());
+    let is_blank = ready.is_some_and(|c| c.reason == MachineReadyReason::Maintenance);
     let is_identified = machine.identity().node_id.is_some();
     match (is_identified, is_blank) {
         _ if !machine.spec.approved => Membership::Outside,

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::roles::Ability;
 
 /// The name of the rule in refusals and plans.
-pub const RULE: &str = "observe-mode";
+pub const RULE: &str = crate::Rule::ObserveMode.as_str();
 
 fn name(cluster: &TalosCluster) -> &str {
     cluster.metadata.name.as_deref().unwrap_or_default()
@@ -50,7 +50,7 @@ pub fn has_left(cluster: &TalosCluster, machine: &TalosMachine) -> bool {
         let mut members = etcd.members.iter();
         members.any(|member| member.machine == machine.metadata.name)
     });
-    let reason = ready.and_then(|ready| MachineReadyReason::parse(&ready.reason));
+    let reason = ready.and_then(|ready| MachineReadyReason::of(ready.reason));
     matches!(reason, Some(Maintenance | NodeUnreachable))
         && machine
             .condition(NODE_READY)

@@ -39,7 +39,7 @@ pub(crate) fn with_joined_false(mut machine: TalosMachine, reason: &str) -> Talo
         &mut status.conditions,
         JOINED,
         ConditionStatus::False,
-        reason,
+        ichor_api::reason::Reason::named(reason),
         "",
         None,
         Timestamp::UNIX_EPOCH,

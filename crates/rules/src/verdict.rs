@@ -1,6 +1,7 @@
 //! The result of evaluating a safety rule.
 
 use ichor_api::conditions::BlockedReason;
+use ichor_api::obstacle::Obstacle;
 use serde::Serialize;
 
 /// The rule names, as they appear in `plan -o json` and in refusals.
@@ -33,11 +34,37 @@ pub enum Rule {
     Rejoin,
     /// No other machine is recovering from a disruption.
     Alone,
+    /// The cluster is in `Observe` mode. This rule and the following ones exist only in plans.
+    ObserveMode,
+    /// The Node's pods can be evicted.
+    Drain,
+    /// The state of the removal itself.
+    Removal,
+    /// The state of the TalosCluster itself.
+    Cluster,
+    /// The pods of the other control planes are ready.
+    ControlPlane,
+    /// No image is installed that has not been booted.
+    Installation,
+    /// No hold after an etcd restore is in effect.
+    Restored,
+    /// Replicated storage tolerates the loss of the machine.
+    Storage,
+    /// Another machine can take the place of this one.
+    Replacement,
+    /// The limit of unavailable workers is not reached.
+    MaxUnavailable,
+    /// Every other machine has recovered from its last change.
+    Recovery,
+    /// The cluster's health checks pass.
+    HealthChecks,
+    /// No pause or closed maintenance window holds the work.
+    Schedule,
 }
 
 impl Rule {
     /// The rule's name in messages.
-    pub fn as_str(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::AllowDelete => "allow-delete",
             Self::Quorum => "quorum",
@@ -52,6 +79,19 @@ impl Rule {
             Self::Lock => "lock",
             Self::Rejoin => "rejoin",
             Self::Alone => "alone",
+            Self::ObserveMode => "observe-mode",
+            Self::Drain => "drain",
+            Self::Removal => "removal",
+            Self::Cluster => "cluster",
+            Self::ControlPlane => "control-plane",
+            Self::Installation => "installation",
+            Self::Restored => "restored",
+            Self::Storage => "storage",
+            Self::Replacement => "replacement",
+            Self::MaxUnavailable => "max-unavailable",
+            Self::Recovery => "recovery",
+            Self::HealthChecks => "health-checks",
+            Self::Schedule => "schedule",
         }
     }
 }
@@ -83,18 +123,26 @@ pub struct Check {
     pub rule: Rule,
     /// Its decision.
     pub verdict: Verdict,
-    /// The condition reason, if the rule does not pass.
-    #[serde(skip)]
-    pub reason: Option<BlockedReason>,
     /// The current value of the count that the rule checks. `null` if the rule has none.
     pub before: Option<i64>,
     /// The count after the removal.
     pub after: Option<i64>,
     /// The cause, the counts and the remedy.
     pub message: String,
+    /// The condition reason that the agent reports while this check blocks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<BlockedReason>,
 }
 
 impl Check {
+    /// A result without counts or a reason.
+    pub fn new(rule: Rule, verdict: Verdict, message: impl Into<String>) -> Self {
+        Self {
+            verdict,
+            ..Self::proceed(rule, None, message)
+        }
+    }
+
     /// A check that passes.
     pub fn proceed(rule: Rule, numbers: Option<(i64, i64)>, message: impl Into<String>) -> Self {
         Self {
@@ -138,6 +186,20 @@ impl Check {
     /// Whether the verdict is `Proceed`.
     pub fn passes(&self) -> bool {
         self.verdict == Verdict::Proceed
+    }
+
+    /// Whether the check blocks only to keep the last worker or the only control plane running.
+    pub fn prevents_downtime(&self) -> bool {
+        // For etcd, `before` is the number of voters.
+        self.reason == Some(BlockedReason::LastWorker)
+            || (self.reason == Some(BlockedReason::EtcdUnhealthy) && self.before == Some(1))
+    }
+}
+
+impl From<&Check> for Obstacle {
+    fn from(check: &Check) -> Self {
+        let reason = check.reason.unwrap_or(BlockedReason::Held);
+        Self::new(reason, check.to_string())
     }
 }
 

@@ -36,7 +36,7 @@ impl Availability {
         };
         match (
             schedulable.status,
-            SchedulableReason::parse(&schedulable.reason),
+            SchedulableReason::of(schedulable.reason),
         ) {
             (ConditionStatus::True, _) => Self::Available,
             (ConditionStatus::False, Some(SchedulableReason::Tainted)) => Self::Tainted,

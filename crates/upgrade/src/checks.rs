@@ -1,7 +1,10 @@
 //! The rules for one upgrade. They also apply to an operation that a user created.
 
+use crate::blocker::unreported;
+use crate::obstacle;
 use ichor_api::conditions::UpgradeReason as Reason;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_text::shell::Command;
@@ -9,11 +12,11 @@ use ichor_text::shell::Command;
 use crate::compatibility::{self, OLDEST_UPGRADABLE, UKI_COMMAND_LINE};
 use crate::image::{FactoryRepository, METAL};
 use crate::running::{self, name};
-use crate::{Blocker, Installer, Minor, Version, etcd, extensions};
+use crate::{Installer, Minor, Version, etcd, extensions};
 use ichor_rules::membership::may_be_member;
 
 /// Whether `installer` may be installed on `machine` now.
-pub fn check_install(machine: &TalosMachine, installer: &Installer) -> Result<(), Blocker> {
+pub fn check_install(machine: &TalosMachine, installer: &Installer) -> Result<(), Obstacle> {
     check_machine(machine, installer)?;
     if running::has_own_staged(machine) {
         return Err(staged(machine));
@@ -37,7 +40,7 @@ pub(crate) fn check_minor(
     machine: &TalosMachine,
     from: &Version,
     to: &Version,
-) -> Result<(), Blocker> {
+) -> Result<(), Obstacle> {
     // A repair within a minor version must not depend on the Node.
     if to.minor() == from.minor() {
         return Ok(());
@@ -47,7 +50,7 @@ pub(crate) fn check_minor(
     if to.minor() < from.minor()
         && (has_unknown_etcd || !compatibility::installs_over(to.minor()).contains(from.minor()))
     {
-        return Err(Blocker::new(
+        return Err(obstacle(
             Reason::Downgrade,
             format!(
                 "Talos {to} is not known to install over {from}, which {} runs. Choose a newer version",
@@ -61,11 +64,11 @@ pub(crate) fn check_minor(
 }
 
 /// The part of [`check_install`] that earlier steps of a plan do not change.
-pub(crate) fn check_machine(machine: &TalosMachine, installer: &Installer) -> Result<(), Blocker> {
+pub(crate) fn check_machine(machine: &TalosMachine, installer: &Installer) -> Result<(), Obstacle> {
     let name = name(machine);
     let platform = machine.status.as_ref().and_then(|s| s.platform.as_deref());
     if platform == Some("container") {
-        return Err(Blocker::new(
+        return Err(obstacle(
             Reason::NotUpgradable,
             format!(
                 "{name} runs in a container, where Talos cannot be upgraded. Replace the container"
@@ -75,7 +78,7 @@ pub(crate) fn check_machine(machine: &TalosMachine, installer: &Installer) -> Re
     check_talos_api(machine)?;
     let facts = machine
         .installer_facts()
-        .ok_or_else(|| Blocker::unknown(machine, "its schematic and platform"))?;
+        .ok_or_else(|| unreported(machine, "its schematic and platform"))?;
     if let Some(given) = FactoryRepository::parse(&installer.repository) {
         let fitting = FactoryRepository {
             platform: platform.filter(|name| given.platform.is_some() || *name != METAL),
@@ -83,7 +86,7 @@ pub(crate) fn check_machine(machine: &TalosMachine, installer: &Installer) -> Re
             ..given
         };
         if fitting.to_string() != installer.repository {
-            return Err(Blocker::new(
+            return Err(obstacle(
                 Reason::InstallerMismatch,
                 format!(
                     "{} does not fit {name}, which runs on the platform {} {} a Secure Boot image. Use {fitting}",
@@ -110,7 +113,7 @@ pub fn check_planned(
     cluster: &TalosCluster,
     machine: &TalosMachine,
     installer: &Installer,
-) -> Result<(), Blocker> {
+) -> Result<(), Obstacle> {
     if let Some(facts) = machine.installer_facts()
         && installer
             .version
@@ -125,9 +128,9 @@ pub fn check_planned(
     crate::overlay::check(cluster, machine, None)
 }
 
-fn check_kernel_args(name: &str, endangered: &[String]) -> Result<(), Blocker> {
+fn check_kernel_args(name: &str, endangered: &[String]) -> Result<(), Obstacle> {
     if !endangered.is_empty() {
-        return Err(Blocker::new(
+        return Err(obstacle(
             Reason::KernelArgsEndangered,
             format!(
                 "an upgrade would drop these kernel arguments of {name}: {}. Add any that its schematic lacks to one in spec.upgrades.installers. Then remove machine.install.extraKernelArgs, and set machine.install.grubUseUKICmdline to true",
@@ -139,12 +142,12 @@ fn check_kernel_args(name: &str, endangered: &[String]) -> Result<(), Blocker> {
 }
 
 /// Older versions cannot pull an image or run an installer on request.
-fn check_talos_api(machine: &TalosMachine) -> Result<(), Blocker> {
+fn check_talos_api(machine: &TalosMachine) -> Result<(), Obstacle> {
     let version = running::talos(machine)?;
     if version.minor() >= OLDEST_UPGRADABLE {
         return Ok(());
     }
-    Err(Blocker::new(
+    Err(obstacle(
         Reason::NotUpgradable,
         format!(
             "{} runs Talos {version}, and Ichor requires {OLDEST_UPGRADABLE} or later. Upgrade it with talosctl first",
@@ -153,13 +156,13 @@ fn check_talos_api(machine: &TalosMachine) -> Result<(), Blocker> {
     ))
 }
 
-fn staged(machine: &TalosMachine) -> Blocker {
+fn staged(machine: &TalosMachine) -> Obstacle {
     // During a trial, the stored configuration differs from the active one too.
     if machine
         .condition(CONFIG_APPLIED)
-        .is_some_and(|c| c.reason == ConfigurationReason::Sending.as_str())
+        .is_some_and(|c| c.reason == ConfigurationReason::Sending)
     {
-        return Blocker::new(
+        return obstacle(
             Reason::UpgradeWaiting,
             format!(
                 "{} is still receiving a configuration change",
@@ -170,7 +173,7 @@ fn staged(machine: &TalosMachine) -> Blocker {
     let reboot = Command::new("kubectl ichor reboot")
         .arg(name(machine))
         .namespace(machine.metadata.namespace.as_deref().unwrap_or_default());
-    Blocker::new(
+    obstacle(
         Reason::ConfigurationStaged,
         format!(
             "{} has a staged configuration, which the installer would not validate. To apply it first: {reboot}",
@@ -179,8 +182,8 @@ fn staged(machine: &TalosMachine) -> Blocker {
     )
 }
 
-fn skips(component: Component, machine: &TalosMachine, from: &Version, to: &Version) -> Blocker {
-    Blocker::new(
+fn skips(component: Component, machine: &TalosMachine, from: &Version, to: &Version) -> Obstacle {
+    obstacle(
         Reason::MinorSkipped,
         format!(
             "{} runs {component} {from}, so {to} would skip a minor version. Upgrade to {} first",
@@ -202,16 +205,16 @@ pub(crate) fn check_storage(
     from: &Version,
     to: &Version,
     storage: Option<&Version>,
-) -> Result<(), Blocker> {
+) -> Result<(), Obstacle> {
     let Some(etcd) = older_etcd(from, to).filter(|_| machine.is_control_plane()) else {
         return Ok(());
     };
-    let storage = storage.ok_or_else(|| Blocker::unknown(machine, "its etcd storage version"))?;
+    let storage = storage.ok_or_else(|| unreported(machine, "its etcd storage version"))?;
     if storage.minor() <= etcd {
         return Ok(());
     }
     let downgrade = downgrade_command(machine, etcd);
-    Err(Blocker::new(
+    Err(obstacle(
         Reason::EtcdDowngrade,
         format!(
             "{} cannot return to Talos {to}, whose etcd {etcd} cannot read the storage version {}. Take a backup, then downgrade etcd first: {downgrade}",
@@ -227,7 +230,7 @@ pub(crate) fn downgrade_command(member: &TalosMachine, etcd: Minor) -> Command {
 }
 
 /// Whether a machine that runs the first pair of Talos and Kubernetes may change to the second.
-pub(crate) fn check_change(running: (Minor, Minor), next: (Minor, Minor)) -> Result<(), Blocker> {
+pub(crate) fn check_change(running: (Minor, Minor), next: (Minor, Minor)) -> Result<(), Obstacle> {
     // An untested Talos that runs the pair has disproved the formula.
     if running == next && compatibility::is_untested(Component::Talos, next.0) {
         return Ok(());
@@ -236,7 +239,7 @@ pub(crate) fn check_change(running: (Minor, Minor), next: (Minor, Minor)) -> Res
 }
 
 /// Whether `talos` supports `kubernetes`.
-pub fn check_pair(talos: Minor, kubernetes: Minor) -> Result<(), Blocker> {
+pub fn check_pair(talos: Minor, kubernetes: Minor) -> Result<(), Obstacle> {
     let range = compatibility::kubernetes(talos);
     if range.contains(kubernetes) {
         return Ok(());
@@ -250,7 +253,7 @@ pub fn check_pair(talos: Minor, kubernetes: Minor) -> Result<(), Blocker> {
         let needed = compatibility::talos_for(kubernetes);
         format!("Kubernetes {kubernetes} needs Talos {needed}, so set spec.talos.version too")
     };
-    Err(Blocker::new(
+    Err(obstacle(
         Reason::UnsupportedPair,
         format!("Talos {talos} supports Kubernetes {range}, not {kubernetes}. {fix}"),
     ))
@@ -260,7 +263,7 @@ pub fn check_pair(talos: Minor, kubernetes: Minor) -> Result<(), Blocker> {
 pub fn check_kubernetes<'m>(
     machines: impl IntoIterator<Item = &'m TalosMachine>,
     to: &Version,
-) -> Result<(), Blocker> {
+) -> Result<(), Obstacle> {
     let mut versions = Vec::new();
     for machine in machines.into_iter().filter(|m| may_be_member(m)) {
         check_talos_api(machine)?;
@@ -268,7 +271,7 @@ pub fn check_kubernetes<'m>(
         let (lowest, highest) = running::kubernetes(machine)?;
         check_change((talos, lowest.minor()), (talos, to.minor()))?;
         if highest.minor() > to.minor() {
-            return Err(Blocker::new(
+            return Err(obstacle(
                 Reason::Downgrade,
                 format!(
                     "{} runs Kubernetes {highest}, which cannot return to {to}. Choose a release of {} or later",
@@ -302,11 +305,11 @@ pub fn check_kubelet(
     kubelet: &Version,
     from: &Version,
     to: &Version,
-) -> Result<(), Blocker> {
+) -> Result<(), Obstacle> {
     if from.minor() >= to.minor() || is_within_skew(kubelet, to) {
         return Ok(());
     }
-    Err(Blocker::new(
+    Err(obstacle(
         Reason::UnsupportedPair,
         format!(
             "Kubernetes {to} does not support the kubelet {kubelet} of Node {node}, which this upgrade does not include. Upgrade or remove that Node first"
@@ -315,11 +318,11 @@ pub fn check_kubelet(
 }
 
 /// Whether the backup that a new minor version requires can be taken.
-pub fn check_backup(cluster: &TalosCluster) -> Result<(), Blocker> {
+pub fn check_backup(cluster: &TalosCluster) -> Result<(), Obstacle> {
     if cluster.spec.backup.is_some() || !cluster.requires_upgrade_backup() {
         return Ok(());
     }
-    Err(Blocker::new(
+    Err(obstacle(
         Reason::BackupRequired,
         "an upgrade to a new minor version requires an etcd backup, and none is configured. Set spec.backup, or set spec.upgrades.backup to Skip",
     ))

@@ -1,10 +1,12 @@
 //! The prerequisites of etcd 3.7, which arrives with Talos 1.14. The installer checks none of them.
 
+use crate::obstacle;
 use ichor_api::TalosMachine;
 use ichor_api::conditions::UpgradeReason::EtcdIncompatible;
+use ichor_api::obstacle::Obstacle;
 
 use crate::running::name;
-use crate::{Blocker, Minor, Version};
+use crate::{Minor, Version};
 
 const TALOS: Minor = Minor(1, 14);
 /// etcd 3.7 requires 3.6.11 or later on all members. Talos 1.13.0 has 3.6.9.
@@ -30,13 +32,13 @@ pub fn is_outdated_argument(name: &str) -> bool {
 }
 
 /// Whether the machine's etcd member survives the change from the Talos version `from` to `to`.
-pub(crate) fn check(machine: &TalosMachine, from: &Version, to: &Version) -> Result<(), Blocker> {
+pub(crate) fn check(machine: &TalosMachine, from: &Version, to: &Version) -> Result<(), Obstacle> {
     if !machine.is_control_plane() || from.minor() >= TALOS || to.minor() < TALOS {
         return Ok(());
     }
     let name = name(machine);
     if *from < OLDEST_PREDECESSOR.parse()? {
-        return Err(Blocker::new(
+        return Err(obstacle(
             EtcdIncompatible,
             format!(
                 "{name} runs Talos {from}, whose etcd is too old for an upgrade to that of Talos {to}. Upgrade to {RECOMMENDED_PREDECESSOR} or a later patch release first, for example by adding it to spec.upgrades.via.talos"
@@ -47,7 +49,7 @@ pub(crate) fn check(machine: &TalosMachine, from: &Version, to: &Version) -> Res
         .installer_facts()
         .map(|facts| &facts.outdated_etcd_args)
     {
-        Some(arguments) if !arguments.is_empty() => Err(Blocker::new(
+        Some(arguments) if !arguments.is_empty() => Err(obstacle(
             EtcdIncompatible,
             format!(
                 "etcd would not start on {name} with Talos {to}, because of these arguments: {}. Remove them from cluster.etcd.extraArgs",

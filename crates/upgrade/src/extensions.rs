@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::obstacle;
 use ichor_api::conditions::UpgradeReason;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::InstallerChoice;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_text::abridged;
@@ -10,7 +12,7 @@ use ichor_text::shell::Command;
 
 use crate::image::{EMPTY_SCHEMATIC, runs};
 use crate::running::{self, name};
-use crate::{Blocker, Minor, Version};
+use crate::{Minor, Version};
 
 /// Talos reports these as extensions, but its image builder generates them.
 const GENERATED: [&str; 2] = ["modules.dep", "embedded-config"];
@@ -52,7 +54,7 @@ pub(crate) fn check_retired(
     cluster: &TalosCluster,
     machine: &TalosMachine,
     version: &Version,
-) -> Result<(), Blocker> {
+) -> Result<(), Obstacle> {
     let entry = cluster.installer_entry(machine);
     let kept = reported(machine).filter(|_| entry.is_none_or(|entry| has_booted(machine, entry)));
     let listed = entry.into_iter().flat_map(|entry| &entry.extensions);
@@ -71,7 +73,7 @@ pub(crate) fn check_retired(
         .flag("--machine", name(machine))
         .flag("--of", cluster.metadata.name.as_deref().unwrap_or_default())
         .namespace(cluster.metadata.namespace.as_deref().unwrap_or_default());
-    Err(Blocker::new(
+    Err(obstacle(
         UpgradeReason::ExtensionMissing,
         format!(
             "Talos {since} no longer has {retired}, which the image of {} includes. If the hardware supports its successor, swap the two: {swap}",
@@ -155,7 +157,7 @@ pub fn check(
     cluster: &TalosCluster,
     machine: &TalosMachine,
     machines: &[&TalosMachine],
-) -> Result<(), Blocker> {
+) -> Result<(), Obstacle> {
     let missing = missing(cluster, machine);
     if missing.is_empty() {
         return Ok(());
@@ -165,7 +167,7 @@ pub fn check(
     let mut peers = machines.to_vec();
     peers.retain(|m| cluster.installer_entry(m) == entry);
     let add = Command::new("kubectl ichor extensions add").args(&missing);
-    Err(Blocker::new(
+    Err(obstacle(
         UpgradeReason::ExtensionMissing,
         format!(
             "{} runs its installer from spec.upgrades.installers, but without the listed extensions {}. Correct the list, or add them to the schematic: {}",

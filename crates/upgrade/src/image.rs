@@ -1,12 +1,15 @@
 //! Chooses each machine's installer image.
 
+use crate::blocker::unreported;
+use crate::obstacle;
 use ichor_api::conditions::UpgradeReason;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::InstallerFacts;
 use ichor_api::{TalosCluster, TalosMachine};
 use serde::Serialize;
 
 use crate::running::{self, name};
-use crate::{Blocker, Minor, Version};
+use crate::{Minor, Version};
 
 const DEFAULT_FACTORY: &str = "factory.talos.dev";
 const PRE_RELEASES: [&str; 3] = ["-alpha", "-beta", "-rc"];
@@ -196,7 +199,7 @@ pub fn installer(
     cluster: &TalosCluster,
     machine: &TalosMachine,
     version: &Version,
-) -> Result<Installer, Blocker> {
+) -> Result<Installer, Obstacle> {
     match cluster.installer_for(machine) {
         Some(repository) => Ok(Installer::parse(&format!("{repository}:{version}"))),
         None => Installer::like_running(machine, version),
@@ -206,13 +209,13 @@ pub fn installer(
 impl Installer {
     /// The image that differs from the machine's running system only in its version. What one
     /// machine reports is never used for another.
-    pub fn like_running(machine: &TalosMachine, version: &Version) -> Result<Self, Blocker> {
+    pub fn like_running(machine: &TalosMachine, version: &Version) -> Result<Self, Obstacle> {
         let platform = machine.status.as_ref().and_then(|s| s.platform.as_deref());
         let (Some(facts), Some(platform)) = (machine.installer_facts(), platform) else {
-            return Err(Blocker::unknown(machine, "its schematic and platform"));
+            return Err(unreported(machine, "its schematic and platform"));
         };
         let repository = derive(facts, platform).map_err(|cause| {
-            Blocker::new(
+            obstacle(
                 UpgradeReason::InstallerUnknown,
                 format!("the installer for {} cannot be derived, because {cause}. Add an entry for the machine to spec.upgrades.installers", name(machine)),
             )

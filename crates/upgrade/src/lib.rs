@@ -21,7 +21,7 @@ mod tests;
 pub mod undo;
 mod version;
 
-pub use blocker::Blocker;
+pub use blocker::obstacle;
 pub use checks::{
     check_backup, check_install, check_kubelet, check_kubernetes, check_pair, check_planned,
     is_within_skew,

@@ -1,11 +1,13 @@
 //! Keeps an installer entry from silently changing the overlay that a single-board computer boots with.
 
+use crate::obstacle;
 use ichor_api::conditions::UpgradeReason;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosMachine};
 
+use crate::EMPTY_SCHEMATIC;
 use crate::extensions::has_booted;
 use crate::running::name;
-use crate::{Blocker, EMPTY_SCHEMATIC};
 
 /// The value of an entry's `overlay` for a schematic that has none.
 pub const NONE: &str = "none";
@@ -16,7 +18,7 @@ pub fn check(
     cluster: &TalosCluster,
     machine: &TalosMachine,
     actual: Option<&str>,
-) -> Result<(), Blocker> {
+) -> Result<(), Obstacle> {
     let entry = cluster
         .installer_entry(machine)
         .filter(|entry| !has_booted(machine, entry));
@@ -38,5 +40,5 @@ pub fn check(
         ),
         _ => return Ok(()),
     };
-    Err(Blocker::new(UpgradeReason::InstallerMismatch, message))
+    Err(obstacle(UpgradeReason::InstallerMismatch, message))
 }

@@ -1,6 +1,8 @@
 //! Orders the hops from the running versions to the targets.
 
-use ichor_api::conditions::UpgradeReason as Reason;
+use crate::obstacle;
+use ichor_api::obstacle::Obstacle;
+use ichor_api::reason::Reason;
 use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rollout::{Change, Kind};
@@ -10,7 +12,7 @@ use serde::Serialize;
 use crate::checks::{check_backup, check_change, check_kubelet, check_kubernetes, check_machine};
 use crate::route::{self, Route, keeps_kubelet};
 use crate::running::{self, name};
-use crate::{Blocker, Difference, Version, compatibility, etcd, extensions, installer};
+use crate::{Difference, Version, compatibility, etcd, extensions, installer};
 use ichor_rules::membership::may_be_member;
 
 /// The work that brings a cluster to its targets. Nothing starts while it has a blocker.
@@ -22,11 +24,11 @@ pub struct Plan {
     /// The upgrades, in order.
     pub hops: Vec<Hop>,
     /// What prevents the upgrade.
-    pub blockers: Vec<Blocker>,
+    pub blockers: Vec<Obstacle>,
     /// What prevents the upgrade of single workers. The other machines continue. Once they have
     /// finished, these are the `blockers`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub blocked_workers: Vec<Blocker>,
+    pub blocked_workers: Vec<Obstacle>,
     /// Whether the first hop is a Talos patch release that can run, because only a later hop is blocked.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub talos_is_independent: bool,
@@ -102,7 +104,7 @@ impl Plan {
     }
 
     /// Whether every hop supports the `kubelet` of a Node that the plan does not upgrade.
-    pub fn check_kubelet(&self, node: &str, kubelet: &Version) -> Result<(), Blocker> {
+    pub fn check_kubelet(&self, node: &str, kubelet: &Version) -> Result<(), Obstacle> {
         let mut hops = self
             .hops
             .iter()
@@ -110,7 +112,7 @@ impl Plan {
         hops.try_for_each(|hop| check_kubelet(node, kubelet, &hop.from, &hop.to))
     }
 
-    fn require<T>(&mut self, result: Result<T, Blocker>) -> Option<T> {
+    fn require<T>(&mut self, result: Result<T, Obstacle>) -> Option<T> {
         match result {
             Ok(value) => return Some(value),
             Err(blocker) if !self.blockers.contains(&blocker) => self.blockers.push(blocker),
@@ -131,7 +133,7 @@ struct Member<'m> {
 }
 
 impl Member<'_> {
-    fn allows_talos(&self, to: &Version) -> Result<(), Blocker> {
+    fn allows_talos(&self, to: &Version) -> Result<(), Obstacle> {
         let (lowest, highest) = (self.kubernetes.0.minor(), self.kubernetes.1.minor());
         check_change((self.talos.minor(), lowest), (to.minor(), lowest))?;
         check_change((self.talos.minor(), highest), (to.minor(), highest))
@@ -191,7 +193,7 @@ fn independent_kubernetes(
     plan: &Plan,
 ) -> Option<Plan> {
     // These also appear briefly during a Talos upgrade or a rollback, which must finish first.
-    let is_passing = |blocker: &Blocker| {
+    let is_passing = |blocker: &Obstacle| {
         matches!(
             blocker.reason,
             Reason::MachineUnknown
@@ -225,7 +227,7 @@ fn plan_in_order(cluster: &TalosCluster, machines: &[&TalosMachine]) -> Plan {
     plan.powered_off = off.iter().map(|m| name(m).to_owned()).collect();
     Change::new(Kind::Talos(String::new()), true).sort(&mut machines, Some(cluster), &[]);
     if !machines.iter().any(|m| m.is_control_plane()) {
-        plan.blockers.push(Blocker::new(
+        plan.blockers.push(obstacle(
             Reason::MachineUnknown,
             "no running control plane is approved. To list the machines: kubectl ichor status",
         ));
@@ -262,20 +264,19 @@ fn plan_in_order(cluster: &TalosCluster, machines: &[&TalosMachine]) -> Plan {
             .ok()
             .and_then(|(kubelet, _)| plan.check_kubelet(name(machine), &kubelet).err());
         unusable = unusable.or(checked.map(|blocker| {
-            Blocker::new(
+            obstacle(
                 blocker.reason,
                 format!("{blocker}. Ichor upgrades the Node when you power it on"),
             )
         }));
     }
-    let is_unknown = |blocker: &Blocker| blocker.reason == Reason::MachineUnknown;
+    let is_unknown = |blocker: &Obstacle| blocker.reason == Reason::MachineUnknown;
     if let Some(cause) = ichor_rules::mode::unknown_effect(cluster)
         && plan.blockers.iter().any(is_unknown)
     {
         plan.blockers.retain(|blocker| !is_unknown(blocker));
         let message = format!("whether the machines can be upgraded is unknown, because {cause}");
-        plan.blockers
-            .push(Blocker::new(Reason::ObserveMode, message));
+        plan.blockers.push(obstacle(Reason::ObserveMode, message));
     }
     let Some(first) = plan.hops.first() else {
         plan.blockers.append(&mut plan.blocked_workers);
@@ -309,7 +310,7 @@ fn plan_in_order(cluster: &TalosCluster, machines: &[&TalosMachine]) -> Plan {
 
 impl Planner<'_> {
     /// Gives each member its route. A worker without one blocks only itself.
-    fn find_talos_routes(&mut self) -> Result<(), Blocker> {
+    fn find_talos_routes(&mut self) -> Result<(), Obstacle> {
         let mut failed = Vec::new();
         for member in &mut self.members {
             match route::talos(self.cluster, member.machine) {
@@ -332,14 +333,14 @@ impl Planner<'_> {
                 return blocker;
             }
             let message = format!("{} is not upgraded: {blocker}", name(machine));
-            Blocker::new(blocker.reason, message)
+            obstacle(blocker.reason, message)
         });
         self.plan.blocked_workers = each.collect();
         Ok(())
     }
 
     /// The Kubernetes target, unless a machine is ahead of it.
-    fn kubernetes_target(&self) -> Result<Option<Version>, Blocker> {
+    fn kubernetes_target(&self) -> Result<Option<Version>, Obstacle> {
         let Some(target) = self.cluster.target_version(Component::Kubernetes) else {
             return Ok(None);
         };
@@ -358,7 +359,7 @@ impl Planner<'_> {
         }
     }
 
-    fn kubernetes_route(&self) -> Result<Route, Blocker> {
+    fn kubernetes_route(&self) -> Result<Route, Obstacle> {
         let Some(target) = self.kubernetes_target()? else {
             return Ok(Route::new());
         };
@@ -407,7 +408,7 @@ impl Planner<'_> {
         last.is_some_and(|record| record.outcome != Some(UpgradeOutcome::Complete))
     }
 
-    fn order(&mut self, mut kubernetes: Route) -> Result<(), Blocker> {
+    fn order(&mut self, mut kubernetes: Route) -> Result<(), Obstacle> {
         loop {
             let next = self.members.iter().filter_map(|m| m.route.front()).min();
             let mut installing = (self.members.iter()).filter(|m| m.route.front() == next);
@@ -423,7 +424,7 @@ impl Planner<'_> {
         }
     }
 
-    fn allows_kubernetes(&self, to: &Version) -> Result<(), Blocker> {
+    fn allows_kubernetes(&self, to: &Version) -> Result<(), Obstacle> {
         let control_planes = self.members.iter().filter(|m| m.machine.is_control_plane());
         let from = control_planes.map(|m| &m.kubernetes.0).min().unwrap_or(to);
         self.members.iter().try_for_each(|member| {
@@ -433,7 +434,7 @@ impl Planner<'_> {
             }
             check_kubelet(name(member.machine), kubelet, from, to).map_err(|blocker| {
                 let message = format!("{blocker}. Its Talos {talos} supports no newer kubelet");
-                Blocker::new(blocker.reason, message)
+                obstacle(blocker.reason, message)
             })
         })
     }

@@ -1,13 +1,15 @@
 //! Predicts rollbacks from the machines' status.
 
+use crate::obstacle;
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::installation::{Installation, InstallationState};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::{Component, UpgradeOutcome};
 use ichor_api::{TalosCluster, TalosMachine};
 
 use crate::checks::older_etcd;
 use crate::running::{self, name};
-use crate::{Blocker, Installer, Version, check_install, extensions, installer};
+use crate::{Installer, Version, check_install, extensions, installer};
 
 /// Whether the machine has booted the image of a rollback.
 pub fn is_rolled_back(machine: &TalosMachine) -> bool {
@@ -117,7 +119,7 @@ pub fn is_selectable(
 }
 
 /// What prevents the machine from installing its rollback [`image`].
-pub fn blocker(machine: &TalosMachine) -> Option<Blocker> {
+pub fn blocker(machine: &TalosMachine) -> Option<Obstacle> {
     check_install(machine, &Installer::parse(image(machine)?)).err()
 }
 
@@ -128,7 +130,7 @@ pub fn destination(
     machine: &TalosMachine,
     version: &Version,
     undoes: Option<&str>,
-) -> Result<Option<Installer>, Blocker> {
+) -> Result<Option<Installer>, Obstacle> {
     let (running, pending) = (running::talos(machine)?, machine.pending_installation());
     let recorded = machine.installation().and_then(|last| {
         let own = last.rollback.then_some(&last.image);
@@ -160,7 +162,7 @@ pub fn check_boot(
     machine: &TalosMachine,
     all: &[&TalosMachine],
     version: &Version,
-) -> Result<(), Blocker> {
+) -> Result<(), Obstacle> {
     let is_newer =
         |talos: Option<Version>| talos.is_some_and(|t| older_etcd(&t, version).is_some());
     let next = |m: &TalosMachine| Installer::parse(&unbooted(m)?.image).version;
@@ -172,7 +174,7 @@ pub fn check_boot(
     if !converts {
         return Ok(());
     }
-    Err(Blocker::new(
+    Err(obstacle(
         UpgradeReason::EtcdDowngrade,
         format!(
             "{} is the last control plane, and has to boot its new image before it can install another. That boot converts etcd's data, which Talos {version} cannot read. After the boot, a return needs a downgrade of etcd",

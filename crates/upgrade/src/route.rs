@@ -2,20 +2,22 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use crate::obstacle;
 use ichor_api::conditions::UpgradeReason as Reason;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_text::shell::Command;
 
 use crate::checks::check_pair;
 use crate::running::{self, name};
-use crate::{Blocker, Minor, Version, compatibility, needs_install, undo};
+use crate::{Minor, Version, compatibility, needs_install, undo};
 
 /// The versions that follow the running one, in order.
 pub(crate) type Route = VecDeque<Version>;
 
 /// The Talos versions that `machine` has to install. Without a target, a new installer keeps the version.
-pub(crate) fn talos(cluster: &TalosCluster, machine: &TalosMachine) -> Result<Route, Blocker> {
+pub(crate) fn talos(cluster: &TalosCluster, machine: &TalosMachine) -> Result<Route, Obstacle> {
     let running = running::talos(machine)?;
     let target = cluster.talos_target(machine).map(str::parse).transpose()?;
     let target: Version = target.unwrap_or_else(|| running.clone());
@@ -48,9 +50,9 @@ pub(crate) fn stops(
     component: Component,
     from: &Version,
     target: &Version,
-) -> Result<Route, Blocker> {
+) -> Result<Route, Obstacle> {
     if from.minor().0 != target.minor().0 {
-        return Err(Blocker::new(
+        return Err(obstacle(
             Reason::UnknownVersion,
             format!(
                 "this release of Ichor cannot upgrade {component} to the major version of {target}. Check the version, or upgrade Ichor"
@@ -69,7 +71,7 @@ pub(crate) fn stops(
     if missing.is_empty() {
         return Ok(stops.into_iter().collect());
     }
-    Err(Blocker::new(
+    Err(obstacle(
         Reason::MinorSkipped,
         format!(
             "{component} cannot skip a minor version between {from} and {target}. Add the latest patch release of each to spec.upgrades.via.{}: [{}]",
@@ -85,11 +87,11 @@ pub(crate) fn ahead(
     component: Component,
     (machine, newer): (&TalosMachine, &Version),
     target: &Version,
-) -> Blocker {
+) -> Obstacle {
     let undo = undo::command(cluster, component, (machine, newer), target)
         .map(|command| format!(", or undo that upgrade: {command}"))
         .unwrap_or_default();
-    Blocker::new(
+    obstacle(
         Reason::Downgrade,
         format!(
             "{} runs {component} {newer}, which is newer than {target}, and Ichor never downgrades automatically. Set spec.{}.version to {newer}{undo}",
@@ -104,14 +106,14 @@ fn ahead_of_pin(
     machine: &TalosMachine,
     newer: &Version,
     pin: &Version,
-) -> Blocker {
+) -> Obstacle {
     let undo = Command::new("kubectl ichor undo")
         .arg(format_args!(
             "tcl/{}",
             cluster.metadata.name.as_deref().unwrap_or_default()
         ))
         .namespace(cluster.metadata.namespace.as_deref().unwrap_or_default());
-    Blocker::new(
+    obstacle(
         Reason::Downgrade,
         format!(
             "{} runs Talos {newer}, which is newer than its pin {pin}, and a pin downgrades no machine. Raise the pin, or return the machine: {undo}",

@@ -1,26 +1,28 @@
 //! What the machines run, according to their status.
 
+use crate::blocker::unreported;
 use ichor_api::TalosMachine;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::Component;
 
-use crate::{Blocker, Version};
+use crate::Version;
 
 pub(crate) fn name(machine: &TalosMachine) -> &str {
     machine.metadata.name.as_deref().unwrap_or_default()
 }
 
 /// The machine's Talos version.
-pub fn talos(machine: &TalosMachine) -> Result<Version, Blocker> {
+pub fn talos(machine: &TalosMachine) -> Result<Version, Obstacle> {
     let reported = parse(machine.talos_version());
-    reported.ok_or_else(|| Blocker::unknown(machine, "its Talos version"))
+    reported.ok_or_else(|| unreported(machine, "its Talos version"))
 }
 
 /// The lower and the higher of the versions of the machine's kubelet and API server.
-pub fn kubernetes(machine: &TalosMachine) -> Result<(Version, Version), Blocker> {
+pub fn kubernetes(machine: &TalosMachine) -> Result<(Version, Version), Obstacle> {
     let status = machine.status.as_ref();
     let kubelet = status
         .and_then(|s| parse(s.kubernetes_version.as_deref()))
-        .ok_or_else(|| Blocker::unknown(machine, "its Kubernetes version"))?;
+        .ok_or_else(|| unreported(machine, "its Kubernetes version"))?;
     Ok(
         match status.and_then(|s| parse(s.api_server_version.as_deref())) {
             Some(server) if server < kubelet => (server, kubelet),

@@ -57,7 +57,10 @@ fn hops(plan: &Plan) -> Vec<String> {
 }
 
 fn reasons(plan: &Plan) -> Vec<Reason> {
-    plan.blockers.iter().map(|blocker| blocker.reason).collect()
+    plan.blockers
+        .iter()
+        .map(|blocker| ichor_api::conditions::UpgradeReason::of(blocker.reason).unwrap())
+        .collect()
 }
 
 fn image(status: &Value) -> String {
@@ -269,7 +272,9 @@ fn the_etcd_conversion_is_announced_and_then_prevents_going_back() {
             &Installer::parse("example.com/i:v1.13.9"),
         );
         assert_eq!(
-            checked.map_err(|blocker| blocker.reason),
+            checked.map_err(
+                |blocker| ichor_api::conditions::UpgradeReason::of(blocker.reason).unwrap()
+            ),
             expected,
             "{name} {status}"
         );
@@ -319,7 +324,8 @@ fn an_explicit_operation_may_name_the_next_unknown_minor_version() {
         ("v1.36.9", Err(Reason::Downgrade)),
     ] {
         assert_eq!(
-            check_kubernetes([&on("v1.16.0")], &to.parse().unwrap()).map_err(|b| b.reason),
+            check_kubernetes([&on("v1.16.0")], &to.parse().unwrap())
+                .map_err(|b| ichor_api::conditions::UpgradeReason::of(b.reason).unwrap()),
             expected
         );
     }

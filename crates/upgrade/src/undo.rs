@@ -9,6 +9,7 @@ mod talos;
 mod tests;
 
 use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::pin::Pin;
 use ichor_api::upgrade::{Component, InstallerChoice};
 use ichor_api::{TalosCluster, TalosMachine};
@@ -19,7 +20,7 @@ use serde::Serialize;
 
 use crate::checks::check_minor;
 use crate::rollback::{upgrade_of, upgraded_by};
-use crate::{Blocker, Installer, Version, needs_install, running};
+use crate::{Installer, Version, needs_install, running};
 
 /// What a user wants undone.
 #[derive(Clone, Copy, Debug)]
@@ -163,7 +164,7 @@ pub enum Refusal {
     EtcdStorage(Version, Command),
     /// A machine cannot run the earlier version.
     #[error("{0}")]
-    Blocked(Blocker),
+    Blocked(Obstacle),
 }
 
 /// The software that `change` upgrades, unless it is an undo or no upgrade.

@@ -225,7 +225,7 @@ fn without_own_fault(mut cluster: TalosCluster, name: &str) -> TalosCluster {
     {
         status
             .conditions
-            .retain(|condition| condition.reason != ClusterReason::EtcdUnhealthy.as_str());
+            .retain(|condition| condition.reason != ClusterReason::EtcdUnhealthy);
     }
     cluster
 }

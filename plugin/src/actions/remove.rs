@@ -207,7 +207,7 @@ impl Remove<'_> {
         let planned = gather::plan_for(self.session, &marked, None).await;
         self.session.tell(io);
         // Ignore the removal's own blocked state, which must not prevent resuming it.
-        let mut plan = planned?.without(plan::REMOVAL);
+        let mut plan = planned?.without(ichor_rules::Rule::Removal);
         if self.args.before_replacement {
             // `replace` has explained this wait. The rule's advice, to join another control plane
             // first, cannot be followed while a member is down.
@@ -225,7 +225,7 @@ impl Remove<'_> {
         } else {
             io.out_lines(&lines);
         }
-        let without = plan.clone().without(Rule::LocalData.as_str());
+        let without = plan.clone().without(Rule::LocalData);
         let may_ask = io.in_is_terminal && !self.args.yes && !self.session.is_dry();
         let goes_on = without.verdict == Verdict::Proceed
             || (without.verdict == Verdict::Wait && self.args.queue);
@@ -360,7 +360,7 @@ impl Remove<'_> {
         let answers = consents_for(&machine);
         let keeps_data = machine
             .condition(REMOVAL_CONDITION)
-            .is_some_and(|c| c.reason == BlockedReason::LocalData.as_str());
+            .is_some_and(|c| c.reason == BlockedReason::LocalData);
         if answers.is_empty() && !keeps_data && self.accepted.is_empty() {
             let is_text = matches!(io.output, None | Some(Output::Wide));
             if !is_text {
@@ -471,7 +471,7 @@ fn consents_for(machine: &TalosMachine) -> Annotations {
     let mut answers = Vec::new();
     let held = machine
         .condition(REMOVAL_CONDITION)
-        .is_some_and(|c| c.status == ConditionStatus::False && c.reason == "Held");
+        .is_some_and(|c| c.status == ConditionStatus::False && c.reason == BlockedReason::Held);
     let token = machine.removal().and_then(|r| r.hold.clone());
     if (held || token.is_some())
         && machine.reset().is_none()

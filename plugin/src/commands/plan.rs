@@ -137,7 +137,7 @@ pub async fn upgrade(session: &Session, args: &VersionsArgs, io: &mut Io<'_>) ->
         Some(form @ (Output::Json | Output::Yaml)) => output::document(io, form, &preview)?,
         _ => io.out_lines(preview.lines(io.output == Some(Output::Wide))),
     }
-    let has_failure = preview.waits.iter().any(|wait| wait.is_failure);
+    let has_failure = preview.waits.iter().any(crate::plan::upgrade::is_failure);
     Ok(
         if preview.is_blocked() || !preview.obstacles.is_empty() || has_failure {
             exit::WAIT

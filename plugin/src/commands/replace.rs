@@ -293,7 +293,7 @@ async fn wipe(
         before_replacement: args.wipe.queue
             && machine
                 .condition(READY)
-                .is_some_and(|ready| ready.reason == MachineReadyReason::EtcdUnhealthy.as_str()),
+                .is_some_and(|ready| ready.reason == MachineReadyReason::EtcdUnhealthy),
         ..args
             .wipe
             .request(vec![name.to_owned()], Afterward::JoinsAgain)
@@ -367,7 +367,7 @@ async fn dry_run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Resu
     let mut report = Box::pin(replace::gather(session, name, with)).await?;
     let (lost, accepted) = (&report.plan.lost, &args.wipe.accept_data_loss);
     if !lost.is_empty() && lost.iter().all(|claim| accepted.contains(claim)) {
-        report.plan = report.plan.without(Rule::LocalData.as_str());
+        report.plan = report.plan.without(Rule::LocalData);
     }
     io.out_lines(report.lines(&session.format(io), false));
     let verdict = report.plan.verdict;

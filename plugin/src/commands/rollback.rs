@@ -344,7 +344,7 @@ fn preview(machines: &[TalosMachine]) -> Vec<String> {
 
 /// Warns once for each reason. The status can be outdated, and the agent reads the facts again.
 fn warn_of_blockers(machines: &[TalosMachine], io: &mut Io<'_>) {
-    let mut reported = vec![UpgradeReason::MachineUnknown];
+    let mut reported = vec![UpgradeReason::MachineUnknown.into()];
     for found in machines.iter().filter_map(blocker) {
         if reported.contains(&found.reason) {
             continue;

@@ -57,7 +57,7 @@ async fn advise(
         return advice::of(matter, group, format);
     }
     if let Subject::Machine(machine) = matter.subject
-        && matter.on.reason == BlockedReason::LocalData.as_str()
+        && matter.on.reason == BlockedReason::LocalData
         && group.cluster.is_some_and(TalosCluster::is_local)
         && let Some(node) = resources::node_of(machine)
         && let Ok(seen) = Box::pin(ichor_storage::read(
@@ -76,7 +76,7 @@ async fn advise(
     }
     let is_draining = (matches!(matter.subject, Subject::Machine(_))
         || blocking_pod(matter).is_some())
-        && matter.on.reason == BlockedReason::DrainFailed.as_str();
+        && matter.on.reason == BlockedReason::DrainFailed;
     if !is_draining || matter.is_held(group) {
         return advice::of(matter, group, format);
     }

@@ -12,6 +12,8 @@ use ichor_diagnosis::{Group, findings};
 use ichor_fleet::requests;
 use ichor_k8s::kubevirt;
 use ichor_k8s::reader::{DirectReader, ReadError};
+use ichor_rules::Check;
+use ichor_rules::Rule;
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count};
 use ichor_rules::drain::workloads::outline;
@@ -34,7 +36,7 @@ use crate::plan::judge::{self, Facts, Lock};
 use crate::plan::pods::{self, BudgetKey, Seen, Tried};
 use crate::plan::reset::Reset;
 use crate::plan::snapshot::Snapshot;
-use crate::plan::{DRAIN, INSTALLATION, Plan, PlanCheck, PlanPod, RESTORED, storage};
+use crate::plan::{Plan, PlanPod, storage};
 use crate::ui::error::{Error, Request, ichor};
 use crate::ui::format::Format;
 
@@ -150,7 +152,7 @@ pub async fn plan_in(
     let refused_as_last_worker = machine.spec.role == MachineRole::Worker
         && checks
             .iter()
-            .any(|c| c.rule == "last-worker" && c.verdict == ichor_rules::Verdict::Refuse);
+            .any(|c| c.rule == Rule::LastWorker && c.verdict == ichor_rules::Verdict::Refuse);
     let review = access::override_of(session, "talosmachines", name);
     // The verb alone waives the rule for a deletion. A reboot or shutdown also needs --allow-downtime.
     if !reboot && refused_as_last_worker && access::may(session, &review).await.unwrap_or(false) {
@@ -163,7 +165,7 @@ pub async fn plan_in(
         .and_then(|own| super::nodes::last_node(nodes, own));
     let allows_downtime = request.is_some_and(|o| requests::allows_downtime(o, cluster.as_ref()));
     let downtime = allows_downtime.then(|| judge::downtime(&facts)).flatten();
-    checks.extend(last_node.map(PlanCheck::from));
+    checks.extend(last_node.map(Check::from));
     let governed = belonging(machine, cluster.as_ref()) == Belonging::Governed;
     let touched = !judge::is_unadopted(machine);
     let mut pods = Vec::new();
@@ -202,7 +204,7 @@ pub async fn plan_in(
                 "{name} is the only Node, so it is neither cordoned nor drained: its pods stop until it boots again"
             );
             (
-                PlanCheck::own(DRAIN, ichor_rules::Verdict::Proceed, message),
+                Check::new(Rule::Drain, ichor_rules::Verdict::Proceed, message),
                 Vec::new(),
             )
         } else {
@@ -232,24 +234,18 @@ pub async fn plan_in(
         && governed
         && touched
     {
-        let check = PlanCheck::own(RESTORED, ichor_rules::Verdict::Wait, message);
-        checks.insert(
-            0,
-            PlanCheck {
-                reason: Some(reason),
-                ..check
-            },
-        );
+        checks.insert(0, Check::wait(Rule::Restored, reason, None, message));
     }
     let is_refused = |cluster: &&TalosCluster| match action {
         Some(_) => cluster.is_observed(),
         None => ichor_rules::mode::refuses_removal(cluster, machine),
     };
     if let Some(cluster) = cluster.as_ref().filter(is_refused) {
-        let (rule, cause) = (ichor_rules::mode::RULE, ichor_rules::mode::cause(cluster));
-        let check = PlanCheck::own(rule, ichor_rules::Verdict::Refuse, cause);
-        let reason = Some(BlockedReason::ObserveMode);
-        checks.insert(0, PlanCheck { reason, ..check });
+        let (reason, cause) = (
+            BlockedReason::ObserveMode,
+            ichor_rules::mode::cause(cluster),
+        );
+        checks.insert(0, Check::refuse(Rule::ObserveMode, reason, None, cause));
     }
     let plan = Plan {
         action,
@@ -315,7 +311,7 @@ fn blocked_pod(plan: &Plan) -> Option<&PlanPod> {
     let mut blocking = plan.blocking().into_iter();
     blocking
         .find(|check| check.reason != Some(BlockedReason::ClusterLockHeld))
-        .filter(|check| check.rule == DRAIN)?;
+        .filter(|check| check.rule == Rule::Drain)?;
     plan.pods.iter().find(|pod| {
         pod.blocked_by
             .as_ref()
@@ -369,7 +365,7 @@ fn next(plan: &Plan, machine: &TalosMachine, group: &Group<'_>, format: &Format)
     let Some(check) = plan.blocking().into_iter().next() else {
         return run(&format!("To start the {noun}:"), "");
     };
-    if check.rule == INSTALLATION {
+    if check.rule == Rule::Installation {
         return run(
             "To boot that image outside an upgrade, which requires the RBAC verb override:",
             "--allow-downtime",

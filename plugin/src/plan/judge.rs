@@ -17,6 +17,7 @@ use ichor_diagnosis::reachability::is_cut_off;
 use ichor_fleet::requests::{allows_downtime, may_repair};
 use ichor_machine_config::boot::is_reverting;
 use ichor_machine_config::disruption::disrupted;
+use ichor_rules::Check;
 use ichor_rules::availability::{Symptoms, has_failed, reported_node_ready};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::disruption::{Disruption, Safeguard, reported_duplicate};
@@ -34,7 +35,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::SignedDuration;
 
 use crate::client::resources::name_of;
-use crate::plan::{CLUSTER, CONTROL_PLANE, INSTALLATION, PlanCheck, REMOVAL};
 
 /// The state of the cluster lock, as far as the caller can read it.
 #[derive(Clone, Debug)]
@@ -74,7 +74,7 @@ pub struct Facts<'a> {
 }
 
 /// Runs the checks that do not read the Node, in the order that a removal runs them.
-pub fn checks(facts: &Facts<'_>) -> Vec<PlanCheck> {
+pub fn checks(facts: &Facts<'_>) -> Vec<Check> {
     let mut checks = match belonging(facts.machine, facts.cluster) {
         Belonging::Governed | Belonging::Missing
             if facts.request.is_none() && is_unadopted(facts.machine) =>
@@ -83,12 +83,12 @@ pub fn checks(facts: &Facts<'_>) -> Vec<PlanCheck> {
                 "{} was never approved, so only this TalosMachine is deleted and the machine is not changed",
                 name_of(&facts.machine.metadata)
             );
-            let removal = PlanCheck::own(REMOVAL, Verdict::Proceed, message);
+            let removal = Check::new(Rule::Removal, Verdict::Proceed, message);
             vec![allow_delete(facts), removal]
         }
         Belonging::Governed => governed(facts),
-        Belonging::TearingDown => vec![PlanCheck::own(
-            CLUSTER,
+        Belonging::TearingDown => vec![Check::new(
+            Rule::Cluster,
             Verdict::Proceed,
             format!(
                 "TalosCluster {} is being deleted with all its TalosMachines, so the quorum and last-worker checks do not apply",
@@ -139,14 +139,14 @@ pub fn is_unadopted(machine: &TalosMachine) -> bool {
 }
 
 /// Creates a `cluster` check that blocks the removal.
-fn because(reason: BlockedReason, message: String) -> PlanCheck {
-    PlanCheck {
+fn because(reason: BlockedReason, message: String) -> Check {
+    Check {
         reason: Some(reason),
-        ..PlanCheck::own(CLUSTER, Verdict::Wait, message)
+        ..Check::new(Rule::Cluster, Verdict::Wait, message)
     }
 }
 
-fn allow_delete(facts: &Facts<'_>) -> PlanCheck {
+fn allow_delete(facts: &Facts<'_>) -> Check {
     let key = names::ALLOW_DELETE;
     // A missing annotation passes, because `remove` sets it. `kubectl delete` would be rejected.
     let message = if facts.machine.consents(key) {
@@ -158,10 +158,10 @@ fn allow_delete(facts: &Facts<'_>) -> PlanCheck {
             "annotation {key} is not set; kubectl ichor remove sets it, and kubectl delete is rejected without it"
         )
     };
-    PlanCheck::own(Rule::AllowDelete.as_str(), Verdict::Proceed, message)
+    Check::new(Rule::AllowDelete, Verdict::Proceed, message)
 }
 
-fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
+fn governed(facts: &Facts<'_>) -> Vec<Check> {
     let machine = facts.machine;
     let name = name_of(&machine.metadata);
     let Some(cluster) = facts.cluster else {
@@ -174,8 +174,8 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
             } else {
                 "has not been identified as a member of this cluster"
             };
-            return vec![PlanCheck::own(
-                REMOVAL,
+            return vec![Check::new(
+                Rule::Removal,
                 Verdict::Refuse,
                 format!("{name} {why}"),
             )];
@@ -196,12 +196,12 @@ fn governed(facts: &Facts<'_>) -> Vec<PlanCheck> {
     }
     let mut checks = Vec::new();
     if let Some(ready) = machine.condition(READY) {
-        match MachineReadyReason::parse(&ready.reason) {
+        match MachineReadyReason::of(ready.reason) {
             Some(MachineReadyReason::DuplicateMachine) => {
                 return vec![
                     allow_delete(facts),
-                    PlanCheck::own(
-                        REMOVAL,
+                    Check::new(
+                        Rule::Removal,
                         Verdict::Proceed,
                         "another TalosMachine manages this machine, so only this TalosMachine is deleted and the machine is not changed"
                             .to_owned(),
@@ -228,7 +228,7 @@ fn safeguards(
     facts: &Facts<'_>,
     cluster: &TalosCluster,
     seen: &Seen,
-) -> Vec<PlanCheck> {
+) -> Vec<Check> {
     let (machine, name) = (facts.machine, name_of(&facts.machine.metadata));
     let outages = facts
         .machines
@@ -285,22 +285,22 @@ fn safeguards(
     };
     let mut checks = Vec::new();
     for (safeguard, check) in evaluate(disruption, &gathered) {
-        let check = PlanCheck::from(check);
+        let check = Check::from(check);
         checks.push(match (safeguard, &seen.too_old) {
             (Safeguard::MemberOwners, Some(_)) => continue,
-            (Safeguard::Away, Some(why)) => PlanCheck::own(check.rule, Verdict::Wait, why),
+            (Safeguard::Away, Some(why)) => Check::new(check.rule, Verdict::Wait, why),
             (Safeguard::LiveEtcd, _) => live_etcd(check, seen, facts),
             (Safeguard::Peers, _)
                 if let Some(peer) = peers.blocking().next().filter(|c| c.outage.is_some()) =>
             {
-                PlanCheck::own(
-                    CONTROL_PLANE,
+                Check::new(
+                    Rule::ControlPlane,
                     Verdict::Wait,
                     format!("control plane {}", peer.message),
                 )
             }
             (Safeguard::Peers, _) if facts.cordons.is_none() => continue,
-            (Safeguard::LastWorker, _) if facts.may_override && !is_waived => PlanCheck {
+            (Safeguard::LastWorker, _) if facts.may_override && !is_waived => Check {
                 message: format!(
                     "{name} is the last worker, so workloads will have no Node to run on. The removal is allowed because you have the RBAC verb override"
                 ),
@@ -313,23 +313,23 @@ fn safeguards(
 }
 
 /// Booting an installed image is an upgrade, so it takes `--override` unless it is a repair.
-fn unbooted_image(machine: &TalosMachine) -> Option<PlanCheck> {
+fn unbooted_image(machine: &TalosMachine) -> Option<Check> {
     let image = &machine.pending_installation()?.image;
     let message =
         format!("an unfinished upgrade ran the installer, so the next boot may run {image}");
     let repair = Symptoms::of_node(reported_node_ready(machine)).repair();
     repair
         .is_none()
-        .then(|| PlanCheck::own(INSTALLATION, Verdict::Wait, message))
+        .then(|| Check::new(Rule::Installation, Verdict::Wait, message))
 }
 
 /// Reports why the agent cannot send requests to the machine, according to its last probe.
-fn unasked(machine: &TalosMachine, reboot: bool) -> Option<PlanCheck> {
+fn unasked(machine: &TalosMachine, reboot: bool) -> Option<Check> {
     use MachineReadyReason::{
         CredentialsInvalid, IdentityMismatch, NoHardwareUUID, NodeUnreachable,
     };
     let ready = machine.condition(READY)?;
-    let reason = match MachineReadyReason::parse(&ready.reason)? {
+    let reason = match MachineReadyReason::of(ready.reason)? {
         CredentialsInvalid => BlockedReason::CredentialsInvalid,
         IdentityMismatch if reboot => BlockedReason::IdentityMismatch,
         NoHardwareUUID if !reboot => BlockedReason::NoHardwareUUID,
@@ -338,9 +338,9 @@ fn unasked(machine: &TalosMachine, reboot: bool) -> Option<PlanCheck> {
         }
         _ => return None,
     };
-    Some(PlanCheck {
+    Some(Check {
         reason: Some(reason),
-        ..PlanCheck::own(REMOVAL, Verdict::Wait, ready.message.clone())
+        ..Check::new(Rule::Removal, Verdict::Wait, ready.message.clone())
     })
 }
 
@@ -350,10 +350,10 @@ pub fn is_dead(machine: &TalosMachine) -> bool {
 }
 
 /// Runs the rule `local-data`. Also returns the claims whose loss has not been accepted.
-pub fn local_data(machine: &TalosMachine, seen: &local_data::Seen) -> (PlanCheck, Vec<String>) {
+pub fn local_data(machine: &TalosMachine, seen: &local_data::Seen) -> (Check, Vec<String>) {
     let name = name_of(&machine.metadata);
     let accepted = machine.annotation(names::ACCEPT_DATA_LOSS).unwrap_or("");
-    let mut check = PlanCheck::from(local_data::local_data(name, seen, accepted));
+    let mut check = Check::from(local_data::local_data(name, seen, accepted));
     if is_dead(machine) && check.verdict != Verdict::Proceed {
         check.verdict = Verdict::Proceed;
         check.reason = None;
@@ -494,7 +494,7 @@ fn live(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -> LiveE
 /// Whether etcd has no leader and cannot elect one: either the agent reports lost quorum, or too
 /// many voters have been unhealthy for five minutes.
 fn quorum_lost(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -> bool {
-    let word = BlockedReason::QuorumLost.as_str();
+    let word = BlockedReason::QuorumLost;
     let said_by_cluster = cluster.status.as_ref().is_some_and(|s| {
         [HEALTHY, READY].iter().any(|kind| {
             find_condition(&s.conditions, kind)
@@ -515,11 +515,11 @@ fn quorum_lost(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -
     said_by_cluster || said_by_a_removal || (voters > 0 && voters - long < voters / 2 + 1)
 }
 
-fn live_etcd(mut check: PlanCheck, seen: &Seen, facts: &Facts<'_>) -> PlanCheck {
+fn live_etcd(mut check: Check, seen: &Seen, facts: &Facts<'_>) -> Check {
     let target = seen.target(facts.machine);
     if let Some(why) = &seen.too_old {
-        return PlanCheck::own(
-            Rule::LiveEtcd.as_str(),
+        return Check::new(
+            Rule::LiveEtcd,
             Verdict::Wait,
             format!("{why}. The agent checks etcd directly before it removes a machine"),
         );
@@ -529,8 +529,8 @@ fn live_etcd(mut check: PlanCheck, seen: &Seen, facts: &Facts<'_>) -> PlanCheck 
         && matches!(&seen.etcd, LiveEtcd::NoList { .. })
     {
         // etcd was never bootstrapped or the machine never joined, so etcd loses no member.
-        return PlanCheck::own(
-            Rule::LiveEtcd.as_str(),
+        return Check::new(
+            Rule::LiveEtcd,
             Verdict::Proceed,
             format!("{} has no etcd member{}", target.machine, seen.age),
         );
@@ -539,7 +539,7 @@ fn live_etcd(mut check: PlanCheck, seen: &Seen, facts: &Facts<'_>) -> PlanCheck 
     check
 }
 
-fn transitioning(facts: &Facts<'_>, seen: &Seen) -> PlanCheck {
+fn transitioning(facts: &Facts<'_>, seen: &Seen) -> Check {
     let approved = count::stable_count(facts.machines);
     let members = match &seen.etcd {
         LiveEtcd::Listed(members) if seen.too_old.is_none() => Some(members),
@@ -551,8 +551,8 @@ fn transitioning(facts: &Facts<'_>, seen: &Seen) -> PlanCheck {
         && !completes
         && let Some(why) = &seen.too_old
     {
-        return PlanCheck::own(
-            Rule::Transitioning.as_str(),
+        return Check::new(
+            Rule::Transitioning,
             Verdict::Wait,
             format!("cannot determine whether a control plane is joining or leaving: {why}"),
         );
@@ -593,22 +593,22 @@ impl Lock {
     }
 }
 
-fn lock(facts: &Facts<'_>, cluster: &TalosCluster) -> PlanCheck {
-    let (rule, name) = (Rule::Lock.as_str(), name_of(&facts.machine.metadata));
+fn lock(facts: &Facts<'_>, cluster: &TalosCluster) -> Check {
+    let (rule, name) = (Rule::Lock, name_of(&facts.machine.metadata));
     let Some((lock, source)) = facts.lock.holder(cluster, facts.clock) else {
-        return PlanCheck::own(rule, Verdict::Proceed, "the cluster lock is free");
+        return Check::new(rule, Verdict::Proceed, "the cluster lock is free");
     };
     if facts.machine.is_being_deleted()
         && lock.operation == format!("removal of TalosMachine {name}")
     {
         let message = "this machine's own removal holds the cluster lock";
-        return PlanCheck::own(rule, Verdict::Proceed, message);
+        return Check::new(rule, Verdict::Proceed, message);
     }
     let held = lock_line(Some(&lock), facts.clock);
     let message = format!("the cluster lock is {held}{source}");
-    PlanCheck {
+    Check {
         reason: Some(BlockedReason::ClusterLockHeld),
-        ..PlanCheck::own(rule, Verdict::Wait, message)
+        ..Check::new(rule, Verdict::Wait, message)
     }
 }
 
@@ -621,30 +621,30 @@ fn spoken(identity: &str) -> (String, String) {
 }
 
 /// Reports the state of a removal that has already started.
-fn under_way(facts: &Facts<'_>) -> Option<PlanCheck> {
+fn under_way(facts: &Facts<'_>) -> Option<Check> {
     let machine = facts.machine;
     if !machine.is_being_deleted() {
         return None;
     }
     Some(match machine.condition(REMOVAL_CONDITION) {
-        Some(c) if c.status != ConditionStatus::True => PlanCheck::own(
-            REMOVAL,
+        Some(c) if c.status != ConditionStatus::True => Check::new(
+            Rule::Removal,
             Verdict::Wait,
             format!(
                 "the removal has already started and is blocked ({}): {}",
                 c.reason, c.message
             ),
         ),
-        Some(c) => PlanCheck::own(
-            REMOVAL,
+        Some(c) => Check::new(
+            Rule::Removal,
             Verdict::Proceed,
             format!(
                 "the removal has already started and is at step {}",
                 c.reason
             ),
         ),
-        None => PlanCheck::own(
-            REMOVAL,
+        None => Check::new(
+            Rule::Removal,
             Verdict::Proceed,
             "the removal is already requested, but the agent has not started it",
         ),

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use ichor_api::common::DrainOptions;
+use ichor_rules::Check;
+use ichor_rules::Rule;
 use ichor_rules::Verdict;
 use ichor_rules::drain::{
     Disposition, DrainContext, DrainPolicy, Forecast, NOT_MIGRATABLE, Operator, blocked_by,
@@ -13,7 +15,7 @@ use ichor_text as text;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
-use crate::plan::{DRAIN, PlanCheck, PlanPod};
+use crate::plan::PlanPod;
 
 const AGENT_MOVES: &str =
     "agent replica: moves after the other pods, the standby before the leader";
@@ -74,13 +76,13 @@ pub fn worth_trying<'p>(
 }
 
 /// Evaluates the drain as a whole and each pod on the Node. Blocked pods are listed first.
-pub fn judge(seen: &Seen, options: &DrainOptions) -> (PlanCheck, Vec<PlanPod>) {
+pub fn judge(seen: &Seen, options: &DrainOptions) -> (Check, Vec<PlanPod>) {
     let policy = match DrainPolicy::new(options) {
         Ok(policy) => policy,
         Err(error) => {
             return (
-                PlanCheck::own(
-                    DRAIN,
+                Check::new(
+                    Rule::Drain,
                     Verdict::Wait,
                     format!(
                         "the drain cannot start because spec.drain.skipSelector is invalid: {error}"
@@ -92,8 +94,8 @@ pub fn judge(seen: &Seen, options: &DrainOptions) -> (PlanCheck, Vec<PlanPod>) {
     };
     let Some(pods) = &seen.pods else {
         return (
-            PlanCheck::own(
-                DRAIN,
+            Check::new(
+                Rule::Drain,
                 Verdict::Proceed,
                 "The Node's pods could not be listed, so the drain might still be blocked",
             ),
@@ -241,13 +243,13 @@ fn eviction(
     }
 }
 
-fn summary(pods: &[PlanPod], budgets_seen: bool) -> PlanCheck {
+fn summary(pods: &[PlanPod], budgets_seen: bool) -> Check {
     let count = |wanted: &dyn Fn(&PlanPod) -> bool| {
         i64::try_from(pods.iter().filter(|p| wanted(p)).count()).unwrap_or(i64::MAX)
     };
     let must_go = count(&|p| p.action != "Skip");
     let blocked = count(&|p| p.blocked_by.is_some());
-    let mut check = PlanCheck::own(DRAIN, Verdict::Proceed, String::new());
+    let mut check = Check::new(Rule::Drain, Verdict::Proceed, String::new());
     // `before` counts the pods that must leave, and `after` those that are currently blocked.
     check.before = Some(must_go);
     check.after = Some(blocked);

@@ -7,15 +7,16 @@ use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_diagnosis::advice::Advice;
 use ichor_diagnosis::age::seconds_between;
 use ichor_diagnosis::reachability;
+use ichor_rules::Check;
 use ichor_rules::count::counts_as_approved;
 use ichor_rules::{Rule, Verdict};
 use ichor_text::shell::Command;
 use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
 
+use super::Plan;
 use super::gather::{plan_in, recently};
 use super::snapshot::Snapshot;
-use super::{Plan, PlanCheck};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
@@ -23,7 +24,6 @@ use crate::client::tracking::{self, is_in_git};
 use crate::ui::error::{Error, ichor};
 
 /// The name of the checks of the machine that joins.
-const REPLACEMENT: &str = "replacement";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Step {
@@ -87,7 +87,7 @@ async fn read(session: &Session, old: &str, with: Option<&str>) -> Result<Report
     plan.next = match plan.blocking().first() {
         None if steps.is_empty() => None,
         None => Some(Advice::run("To start the replacement:", start, &here)),
-        Some(check) if check.rule == REPLACEMENT => Some(Advice::run(
+        Some(check) if check.rule == Rule::Replacement => Some(Advice::run(
             "To see the state of the machines:",
             Command::new("kubectl ichor status"),
             &here,
@@ -106,7 +106,7 @@ async fn read(session: &Session, old: &str, with: Option<&str>) -> Result<Report
 }
 
 /// The remaining steps, and what blocks them besides the rules of a removal.
-type Forecast = (&'static [Step], Option<PlanCheck>);
+type Forecast = (&'static [Step], Option<Check>);
 
 async fn reinstall(session: &Session, machine: &TalosMachine) -> Result<Forecast, Error> {
     if !machine.is_being_deleted() {
@@ -156,8 +156,13 @@ async fn exchange(
         } else {
             None
         };
-        let refused = cause
-            .map(|cause| PlanCheck::own(REPLACEMENT, Verdict::Refuse, format!("{with} {cause}")));
+        let refused = cause.map(|cause| {
+            Check::new(
+                Rule::Replacement,
+                Verdict::Refuse,
+                format!("{with} {cause}"),
+            )
+        });
         return Ok((&[Step::Remove, Step::Join], refused.or(obstacle)));
     }
     let message = format!("{with} joins before {name} is removed");
@@ -187,19 +192,18 @@ async fn exchange(
 fn resolve(plan: &mut Plan, reason: BlockedReason, message: &str) {
     for check in &mut plan.checks {
         // For a user with the verb override, the last-worker check passes with a warning.
-        let is_waived =
-            reason == BlockedReason::LastWorker && check.rule == Rule::LastWorker.as_str();
+        let is_waived = reason == BlockedReason::LastWorker && check.rule == Rule::LastWorker;
         if check.reason == Some(reason) || is_waived {
-            *check = PlanCheck::own(check.rule, Verdict::Proceed, message);
+            *check = Check::new(check.rule, Verdict::Proceed, message);
         }
     }
 }
 
-fn wait(message: String) -> PlanCheck {
-    PlanCheck::own(REPLACEMENT, Verdict::Wait, message)
+fn wait(message: String) -> Check {
+    Check::new(Rule::Replacement, Verdict::Wait, message)
 }
 
-fn join_obstacle(new: &TalosMachine) -> Option<PlanCheck> {
+fn join_obstacle(new: &TalosMachine) -> Option<Check> {
     (!in_maintenance(new) && new.condition(JOINING).is_none()).then(|| {
         wait(format!(
             "{} has not been seen in maintenance mode at {}",
@@ -210,11 +214,11 @@ fn join_obstacle(new: &TalosMachine) -> Option<PlanCheck> {
 }
 
 /// Converts a refusal of `replace` into a check.
-fn refusal(result: Result<(), Error>) -> Result<Option<PlanCheck>, Error> {
+fn refusal(result: Result<(), Error>) -> Result<Option<Check>, Error> {
     match result {
         Err(error) if error.is_refused() => {
             let cause = error.message.trim_end_matches('.');
-            Ok(Some(PlanCheck::own(REPLACEMENT, Verdict::Refuse, cause)))
+            Ok(Some(Check::new(Rule::Replacement, Verdict::Refuse, cause)))
         }
         result => result.map(|()| None),
     }
@@ -309,13 +313,14 @@ pub fn is_ready(machine: &TalosMachine) -> bool {
 /// Whether to remove the machine first. Only etcd needs this, and a brief election does not count.
 pub fn is_dead(machine: &TalosMachine, now: Timestamp) -> bool {
     use MachineReadyReason::{EtcdUnhealthy, NodeUnreachable};
-    let is_silent = machine.condition(READY).is_some_and(|ready| {
-        match MachineReadyReason::parse(&ready.reason) {
-            Some(NodeUnreachable) => !reachability::is_cut_off(machine),
-            Some(EtcdUnhealthy) => seconds_between(&ready.last_transition_time, now) > 300,
-            _ => false,
-        }
-    });
+    let is_silent =
+        machine
+            .condition(READY)
+            .is_some_and(|ready| match MachineReadyReason::of(ready.reason) {
+                Some(NodeUnreachable) => !reachability::is_cut_off(machine),
+                Some(EtcdUnhealthy) => seconds_between(&ready.last_transition_time, now) > 300,
+                _ => false,
+            });
     machine.is_being_deleted() || (machine.is_control_plane() && is_silent)
 }
 

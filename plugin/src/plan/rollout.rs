@@ -8,6 +8,7 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_diagnosis::advice::{AUTOMATIC, Advice};
 use ichor_fleet::Request;
 use ichor_rollout::{Machine, Wait};
+use ichor_rules::Check;
 use ichor_rules::availability::{Health, is_off};
 use ichor_rules::membership::{is_member, workers};
 use ichor_rules::{Rule, Verdict};
@@ -17,7 +18,7 @@ use serde::Serialize;
 
 use super::gather::{CONCURRENCY, plan_in};
 use super::snapshot::Snapshot;
-use super::{Plan, PlanCheck, STORAGE, exit_code};
+use super::{Plan, exit_code};
 use crate::client::resources::name_of;
 use crate::client::session::Session;
 use crate::ui::error::{Error, ichor};
@@ -158,7 +159,7 @@ fn add_wait(plan: &mut Plan, wait: &Wait, limit: usize) {
     let full = |down: usize| {
         let limit = count(limit, "worker");
         (
-            "max-unavailable",
+            Rule::MaxUnavailable,
             format!("spec.workers.maxUnavailable allows {limit}, with {down} already unavailable"),
             "Raise spec.workers.maxUnavailable, or repair or skip the unavailable workers.",
         )
@@ -168,19 +169,19 @@ fn add_wait(plan: &mut Plan, wait: &Wait, limit: usize) {
         Wait::ZeroLimit => full(0),
         Wait::Unavailable(down) => full(down.len()),
         Wait::Loss { machine, loss } => (
-            "recovery",
+            Rule::Recovery,
             format!("{machine} has not recovered from its last change: {loss}"),
             fix,
         ),
-        Wait::Workload { .. } => ("recovery", wait.to_string(), fix),
-        Wait::HealthCheck(check) => ("health-checks", check.stored.message.clone(), fix),
+        Wait::Workload { .. } => (Rule::Recovery, wait.to_string(), fix),
+        Wait::HealthCheck(check) => (Rule::HealthChecks, check.stored.message.clone(), fix),
         Wait::Storage(problem) => (
-            STORAGE,
+            Rule::Storage,
             problem.cause.clone(),
             "The rollout would wait until the storage has recovered.",
         ),
-        Wait::LastNode(_) => (Rule::LastWorker.as_str(), wait.to_string(), fix),
-        Wait::Held(_) | Wait::Closed(_) => ("schedule", wait.to_string(), fix),
+        Wait::LastNode(_) => (Rule::LastWorker, wait.to_string(), fix),
+        Wait::Held(_) | Wait::Closed(_) => (Rule::Schedule, wait.to_string(), fix),
         Wait::Yielded(_)
         | Wait::Turn(_)
         | Wait::ControlPlane(_)
@@ -191,11 +192,11 @@ fn add_wait(plan: &mut Plan, wait: &Wait, limit: usize) {
         | Wait::Full(_)
         | Wait::Call(_)
         | Wait::Patches(_)
-        | Wait::Queue(..) => (Rule::Alone.as_str(), wait.to_string(), AUTOMATIC),
+        | Wait::Queue(..) => (Rule::Alone, wait.to_string(), AUTOMATIC),
     };
-    plan.checks.push(PlanCheck {
-        reason: (rule == Rule::Alone.as_str()).then_some(BlockedReason::Yielded),
-        ..PlanCheck::own(rule, Verdict::Wait, message)
+    plan.checks.push(Check {
+        reason: (rule == Rule::Alone).then_some(BlockedReason::Yielded),
+        ..Check::new(rule, Verdict::Wait, message)
     });
     if plan.verdict == Verdict::Proceed {
         (plan.verdict, plan.next) = (Verdict::Wait, Some(Advice::note(next)));

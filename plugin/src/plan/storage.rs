@@ -8,12 +8,14 @@ use ichor_diagnosis::advice::Advice;
 use ichor_fleet::Live;
 use ichor_fleet::storage::{for_single, is_awaited_by};
 use ichor_rollout::{Fact, Machine, Wait};
+use ichor_rules::Check;
+use ichor_rules::Rule;
 use ichor_rules::Verdict;
 use ichor_storage::{Problem, Recovery};
 use ichor_text::abridged;
 
+use super::Plan;
 use super::snapshot::Snapshot;
-use super::{Plan, PlanCheck, STORAGE};
 use crate::client::session::Session;
 use crate::ui::error::{Error, ichor};
 
@@ -76,7 +78,7 @@ pub async fn add_to(
         }
     };
     plan.checks
-        .push(PlanCheck::own(STORAGE, Verdict::Wait, cause));
+        .push(Check::new(Rule::Storage, Verdict::Wait, cause));
     if plan.verdict == Verdict::Proceed {
         let verb = match plan.action {
             Some(NodeAction::Shutdown) => "shutdown",

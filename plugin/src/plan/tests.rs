@@ -6,14 +6,15 @@ use ichor_api::cluster::{LockStatus, Schedulable, TeardownStatus};
 use ichor_api::common::{DrainOptions, set_condition};
 use ichor_api::conditions::{BlockedReason, HEALTHY, JOINED};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
+use ichor_rules::Check;
 use ichor_rules::Verdict;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use serde_json::json;
 
+use super::Plan;
 use super::judge::{Facts, Lock, checks};
 use super::pods::{Seen, Tried, judge, worth_trying};
-use super::{Plan, PlanCheck};
 use crate::testing::{
     ago, clock, cluster, control_plane, counted, deleted, format, member, now, removal_condition,
     worker,
@@ -88,10 +89,10 @@ impl Scene {
     }
 }
 
-fn check<'p>(plan: &'p Plan, rule: &str) -> &'p PlanCheck {
+fn check<'p>(plan: &'p Plan, rule: &str) -> &'p Check {
     plan.checks
         .iter()
-        .find(|c| c.rule == rule)
+        .find(|c| c.rule.as_str() == rule)
         .unwrap_or_else(|| panic!("{rule} is not among {:?}", plan.checks))
 }
 
@@ -104,7 +105,7 @@ fn surplus_control_plane_can_be_removed() {
     let plan = Scene::of(four()).plan("cp-1");
     assert_eq!(plan.verdict, Verdict::Proceed, "{plan:#?}");
     assert_eq!(plan.exit_code(), 0);
-    let rules: Vec<_> = plan.checks.iter().map(|c| c.rule).collect();
+    let rules: Vec<_> = plan.checks.iter().map(|c| c.rule.as_str()).collect();
     assert_eq!(
         rules,
         [
@@ -278,7 +279,7 @@ fn quorum_loss_reported_by_the_agent_is_trusted() {
         &mut status.conditions,
         HEALTHY,
         ConditionStatus::False,
-        "QuorumLost",
+        ichor_api::reason::Reason::QuorumLost,
         "",
         None,
         now(),
@@ -319,7 +320,7 @@ fn machine_that_never_joined_etcd_can_be_removed() {
         &mut status.conditions,
         JOINED,
         ConditionStatus::False,
-        "NeverVoter",
+        ichor_api::reason::Reason::NeverVoter,
         "",
         None,
         now(),
@@ -604,7 +605,7 @@ fn local_data_on_a_dead_machine_does_not_block() {
         conditions,
         "Ready",
         status,
-        "NodeUnreachable",
+        ichor_api::reason::Reason::NodeUnreachable,
         "",
         None,
         now(),

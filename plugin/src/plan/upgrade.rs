@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::conditions::READY;
 use ichor_api::migration::HOLD_CAUSE;
-use ichor_api::reason::Reason;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::{Component, UpgradeHold};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_diagnosis::age::{Clock, about};
@@ -78,39 +78,13 @@ pub struct Preview {
     pub api_interruption: Option<ApiInterruption>,
 }
 
-/// A check that would stop an upgrade.
-#[derive(Debug, Serialize)]
-pub struct Obstacle {
-    /// The reason that the agent would report.
-    pub reason: &'static str,
-    /// The machine at which the upgrade would stop, if it stops at only one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub machine: Option<String>,
-    /// The cause.
-    pub message: String,
-    /// Whether this is a wait for a loss or a failing health check.
-    #[serde(skip)]
-    pub is_failure: bool,
-}
-
-impl Obstacle {
-    pub(crate) fn new(reason: Reason, machine: Option<&str>, message: String) -> Self {
-        Self {
-            reason: reason.as_str(),
-            machine: machine.map(str::to_owned),
-            message,
-            is_failure: false,
-        }
-    }
-}
-
-impl From<&Wait> for Obstacle {
-    fn from(wait: &Wait) -> Self {
-        Self {
-            is_failure: matches!(wait.gate(), Gate::Losses | Gate::HealthChecks),
-            ..Self::new(wait.reason(), None, wait.to_string())
-        }
-    }
+/// Whether `wait` is for a loss or a failing health check.
+pub fn is_failure(wait: &Obstacle) -> bool {
+    use ichor_api::reason::Reason::{HealthCheckFailed, HealthCheckForbidden, NotRecovered};
+    matches!(
+        wait.reason,
+        NotRecovered | HealthCheckFailed | HealthCheckForbidden
+    )
 }
 
 /// Why an upgrade interrupts the Kubernetes API.

@@ -49,7 +49,7 @@ impl<'a> Unchecked<'a> {
     /// Returns `None` if the agent can reach the machine.
     pub fn of(machine: &'a TalosMachine) -> Option<Self> {
         let ready = machine.condition(READY)?;
-        (ready.reason == MachineReadyReason::NodeUnreachable.as_str()).then(|| Self {
+        (ready.reason == MachineReadyReason::NodeUnreachable).then(|| Self {
             name: name_of(&machine.metadata),
             since: &ready.last_transition_time,
         })

@@ -1,8 +1,8 @@
 //! Renders `drain`: the progress of a drain and the pods that block it.
 
 use ichor_api::TalosMachine;
-use ichor_api::conditions::{BlockedReason, RemovalStep};
 use ichor_api::machine::{DrainPodStatus, DrainStatus};
+use ichor_api::reason::Reason;
 use ichor_diagnosis::operation::of_an_operation;
 use ichor_diagnosis::{Finding, Group, Subject, advice};
 use ichor_text::count;
@@ -36,12 +36,9 @@ fn urgency(pod: &DrainPodStatus) -> u8 {
 
 /// The reboot or shutdown that is draining `machine`.
 pub fn by_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Finding<'a>> {
-    let reasons = [
-        RemovalStep::Drain.as_str(),
-        BlockedReason::DrainFailed.as_str(),
-    ];
     of_an_operation(machine, group).filter(|matter| {
-        !machine.is_being_deleted() && reasons.contains(&matter.on.reason.as_str())
+        !machine.is_being_deleted()
+            && matches!(matter.on.reason, Reason::Drain | Reason::DrainFailed)
     })
 }
 
@@ -133,7 +130,7 @@ pub struct Report<'a> {
 #[derive(Serialize)]
 struct OperationDrain<'a> {
     operation: &'a str,
-    reason: String,
+    reason: Reason,
     message: String,
 }
 

@@ -6,7 +6,8 @@ pub mod table;
 use std::collections::BTreeMap;
 
 use ichor_api::conditions::RestoredReason;
-use ichor_api::history::{ChangeCause, ChangeRecord, ChangeResult, ChangeType, TalosHistoryStatus};
+use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType, TalosHistoryStatus};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosConfigPatch, TalosOperation};
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::history::{self, PatchSummary, Present};
@@ -76,7 +77,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// Why the change is stopped now, or else the problem that it had.
-    fn cause<'c>(&'c self, change: &'c ChangeRecord) -> Option<&'c ChangeCause> {
+    fn cause<'c>(&'c self, change: &'c ChangeRecord) -> Option<&'c Obstacle> {
         self.present
             .get(&change.id)
             .and_then(|own| own.cause.as_ref())
@@ -122,7 +123,7 @@ pub fn title(change: &ChangeRecord) -> String {
     let is_certain = change
         .cause
         .as_ref()
-        .is_some_and(|own| own.reason == RestoredReason::RaftIndexDecreased.as_str());
+        .is_some_and(|own| own.reason == RestoredReason::RaftIndexDecreased);
     match change.type_ {
         ChangeType::TalosUpgrade => versions("Talos"),
         ChangeType::KubernetesUpgrade => versions("Kubernetes"),

@@ -74,5 +74,5 @@ pub(crate) fn lines(
 /// Why the agent is not making progress.
 pub fn reason(operation: &TalosOperation) -> Option<Reason> {
     let condition = find_condition(&operation.status.as_ref()?.conditions, PROGRESSING)?;
-    Reason::parse(&condition.reason)
+    Some(condition.reason)
 }

@@ -145,7 +145,8 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
         READY
     };
     let condition = machine.condition(type_);
-    let told = condition.filter(|c| !c.message.is_empty() && c.reason != "Healthy");
+    let told = condition
+        .filter(|c| !c.message.is_empty() && c.reason != ichor_api::reason::Reason::Healthy);
     let mut headline = headline(machine, format);
     match told {
         Some(told) if format.is_log() => {

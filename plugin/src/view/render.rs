@@ -3,13 +3,14 @@
 use anstyle::AnsiColor;
 use ichor_api::operation::NodeAction;
 use ichor_diagnosis::advice::Advice;
+use ichor_rules::Check;
 use ichor_rules::{Rule, Verdict};
 use ichor_storage::{Answer, Assessment};
 use ichor_text::{abridged, count};
 
 use crate::plan::replace::{Report, Step};
 use crate::plan::rollout::RolloutPlan;
-use crate::plan::{DRAIN, Plan, PlanCheck, PlanPod};
+use crate::plan::{Plan, PlanPod};
 use crate::ui::error::Error;
 use crate::ui::format::{Format, escaped};
 use crate::ui::table::Table;
@@ -82,10 +83,9 @@ pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<S
     } else {
         let others = blocking.iter().skip(1);
         lines.extend(others.map(|check| format!("Also: {}.", check.message)));
-        let is_last =
-            |check: &&PlanCheck| check.rule == Rule::LastWorker.as_str() && check.after == Some(0);
+        let is_last = |check: &&Check| check.rule == Rule::LastWorker && check.after == Some(0);
         let passing = plan.checks.iter().filter(|check| check.passes());
-        let worth_knowing = passing.filter(|check| check.rule == DRAIN || is_last(check));
+        let worth_knowing = passing.filter(|check| check.rule == Rule::Drain || is_last(check));
         lines.extend(worth_knowing.map(|check| format!("{}.", check.message)));
         lines.extend(pod_lines(plan, |pod| {
             pod.blocked_by.is_some() || pod.has_note
@@ -174,7 +174,7 @@ fn tables(plan: &Plan, width: Option<usize>) -> Vec<String> {
     let mut rules = Table::new(["RULE", "VERDICT", "BEFORE", "AFTER", "MESSAGE"]);
     for check in &plan.checks {
         rules.row([
-            check.rule.to_owned(),
+            check.rule.to_string(),
             word(check.verdict).to_owned(),
             number(check.before),
             number(check.after),

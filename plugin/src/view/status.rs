@@ -65,12 +65,12 @@ fn ready_word(machine: &TalosMachine) -> String {
         None => "Unknown".to_owned(),
         Some(_) if is_off(machine) => "PoweredOff".to_owned(),
         Some(ready) if ready.status == ConditionStatus::True => "True".to_owned(),
-        Some(ready) => ready.reason.clone(),
+        Some(ready) => ready.reason.to_string(),
     }
 }
 
 fn removal_word(machine: &TalosMachine) -> Option<String> {
-    let removal = || machine.condition(REMOVAL).map(|c| c.reason.clone());
+    let removal = || machine.condition(REMOVAL).map(|c| c.reason.to_string());
     machine
         .is_being_deleted()
         .then(|| removal().unwrap_or_else(|| "Deleting".to_owned()))
@@ -83,7 +83,7 @@ pub fn state(machine: &TalosMachine) -> String {
         None if !machine.spec.approved && machine.is(READY) => "NotApproved".to_owned(),
         None if !is_ready(machine) => ready_word(machine),
         None => match machine.unready_control_plane() {
-            Some(pods) => pods.reason.clone(),
+            Some(pods) => pods.reason.to_string(),
             None if findings::damage(machine).is_some() => "NotRecovered".to_owned(),
             None => restriction(machine)
                 .map_or("Ready", SchedulableReason::as_str)
@@ -95,7 +95,7 @@ pub fn state(machine: &TalosMachine) -> String {
 /// Why the machine's Node accepts no pods for now. A taint is usually permanent, and does not count.
 fn restriction(machine: &TalosMachine) -> Option<SchedulableReason> {
     use SchedulableReason::{Cordoned, UnderPressure};
-    SchedulableReason::parse(&machine.condition(SCHEDULABLE)?.reason)
+    SchedulableReason::of(machine.condition(SCHEDULABLE)?.reason)
         .filter(|reason| matches!(reason, Cordoned | UnderPressure))
 }
 
@@ -475,7 +475,7 @@ fn without_quorum(group: &Group<'_>, matters: &[Finding<'_>]) -> Option<String> 
     }
     let says = |reason: ClusterReason| {
         let mut matters = matters.iter();
-        matters.any(|m| matches!(m.subject, Subject::Cluster) && m.on.reason == reason.as_str())
+        matters.any(|m| matches!(m.subject, Subject::Cluster) && m.on.reason == reason)
     };
     let all = group.control_planes().count();
     let silent = advice::silent(group);
@@ -625,7 +625,7 @@ fn first_step(matters: &[Finding<'_>], group: &Group<'_>, format: &Format) -> Ve
     let first = first
         .filter(|matter| !matter.is_held(group) && group.agents_silence(format.clock).is_none());
     // Only `why` reads the storage, and so knows whether the data can be moved instead of lost.
-    let first = first.filter(|matter| matter.on.reason != BlockedReason::LocalData.as_str());
+    let first = first.filter(|matter| matter.on.reason != BlockedReason::LocalData);
     let advice = first.and_then(|matter| advice::of(matter, group, format).first());
     let advice = advice.filter(|advice| {
         advice

@@ -51,7 +51,15 @@ fn busy() -> (TalosCluster, Vec<TalosMachine>) {
         until: None,
     });
     let set = |conditions: &mut Vec<_>, type_, state, reason: &str, message: &str| {
-        set_condition(conditions, type_, state, reason, message, None, ago(240).0);
+        set_condition(
+            conditions,
+            type_,
+            state,
+            ichor_api::reason::Reason::named(reason),
+            message,
+            None,
+            ago(240).0,
+        );
     };
     set(
         &mut status.conditions,
@@ -157,7 +165,7 @@ fn first_line_reports_the_most_severe_problem() {
             conditions,
             READY,
             status,
-            "NodeUnreachable",
+            ichor_api::reason::Reason::NodeUnreachable,
             "",
             None,
             ago(60).0,
@@ -170,7 +178,7 @@ fn first_line_reports_the_most_severe_problem() {
             conditions,
             READY,
             status,
-            "EtcdUnreachable",
+            ichor_api::reason::Reason::EtcdUnreachable,
             "",
             None,
             ago(60).0,
@@ -217,7 +225,15 @@ fn problem_shared_by_all_machines_is_reported_once() {
     for conditions in all.chain([&mut status.conditions]) {
         let status = ConditionStatus::False;
         let (reason, why) = ("CredentialsInvalid", "the talosconfig has expired");
-        set_condition(conditions, READY, status, reason, why, None, ago(60).0);
+        set_condition(
+            conditions,
+            READY,
+            status,
+            ichor_api::reason::Reason::named(reason),
+            why,
+            None,
+            ago(60).0,
+        );
     }
     let clusters = [cluster];
     let groups = ichor_diagnosis::group(&clusters, &machines, None);
@@ -251,7 +267,7 @@ fn a_control_plane_that_etcd_no_longer_lists_must_be_wiped_before_it_returns() {
         &mut status.conditions,
         READY,
         ConditionStatus::False,
-        "NodeUnreachable",
+        ichor_api::reason::Reason::NodeUnreachable,
         "no response",
         None,
         ago(240).0,
@@ -385,7 +401,7 @@ fn a_log_gets_no_filler_between_the_machines_of_a_rollout() {
     );
 
     let mut starting = operation;
-    starting.status.as_mut().unwrap().conditions[0].reason = "Pending".to_owned();
+    starting.status.as_mut().unwrap().conditions[0].reason = ichor_api::reason::Reason::Pending;
     assert_eq!(crate::view::rollout::own_message(&starting), None);
 }
 
@@ -669,7 +685,7 @@ fn machine_status_shows_configuration_changes_and_operations() {
         conditions,
         READY,
         silent,
-        "NodeUnreachable",
+        ichor_api::reason::Reason::NodeUnreachable,
         "",
         None,
         ago(50).0,
@@ -687,7 +703,15 @@ fn machine_status_shows_configuration_changes_and_operations() {
         let mut machine = well.clone();
         let all = &mut machine.status.as_mut().unwrap().conditions;
         let no = ConditionStatus::False;
-        set_condition(all, CONFIG_APPLIED, no, reason, "a word", None, ago(50).0);
+        set_condition(
+            all,
+            CONFIG_APPLIED,
+            no,
+            ichor_api::reason::Reason::named(reason),
+            "a word",
+            None,
+            ago(50).0,
+        );
         let machines = names.map(control_plane).into_iter().chain([machine]);
         let machines: Vec<TalosMachine> = machines.collect();
         let groups = ichor_diagnosis::group(&clusters, &machines, None);

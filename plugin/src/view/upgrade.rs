@@ -1,11 +1,12 @@
 //! Renders upgrade plans.
 
+use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::Component;
 use ichor_rules::drain::workloads::Interruption;
 use ichor_text::{abridged, count};
 use ichor_upgrade::Hop;
 
-use crate::plan::upgrade::{ApiInterruption, Obstacle, Preview, SHOWN};
+use crate::plan::upgrade::{ApiInterruption, Preview, SHOWN, is_failure};
 use crate::ui::format::escaped;
 
 impl Preview {
@@ -66,7 +67,7 @@ impl Preview {
             )
         }];
         let is_new = |wait: &&Obstacle| {
-            wait.is_failure || self.obstacles.iter().all(|o| o.reason != wait.reason)
+            is_failure(wait) || self.obstacles.iter().all(|o| o.reason != wait.reason)
         };
         let obstacles = self
             .obstacles

@@ -24,7 +24,7 @@ pub fn paragraphs(explained: &[(Finding<'_>, Advice)], format: &Format) -> Vec<V
     let explained = explained.iter().filter(|(matter, advice)| {
         let on = &matter.on;
         let shape = [&on.message, &advice.text].map(|text| text.replace(&on.name, ""));
-        let names = alike.entry((on.reason.clone(), shape)).or_default();
+        let names = alike.entry((on.reason, shape)).or_default();
         let has_own_command = advice
             .command
             .iter()

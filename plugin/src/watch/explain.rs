@@ -22,7 +22,7 @@ pub struct Topic {
     pub cluster: String,
     pub operation: Option<String>,
     /// A new reason is explained at once.
-    pub reason: String,
+    pub reason: ichor_api::reason::Reason,
 }
 
 /// Why work has stopped.
@@ -39,7 +39,7 @@ impl Topic {
     /// `None` while the operation needs no explanation.
     pub fn of(own: &TalosOperation) -> Option<Self> {
         Some(Self {
-            reason: operation::stopped_for(own)?.to_owned(),
+            reason: operation::stopped_for(own)?,
             cluster: own.spec.cluster_ref.name.clone(),
             operation: own.metadata.name.clone(),
         })

@@ -78,8 +78,8 @@ fn state(machine: &TalosMachine, began: &mut bool) -> Option<(String, Option<u8>
     if let Some(joining) = machine.condition(JOINING) {
         (joining.observed_generation >= generation).then(|| *began = true)?;
         let continues = joining.status == ConditionStatus::True
-            || joining.reason == JoiningReason::ClusterLockHeld.as_str()
-            || joining.reason == JoiningReason::EtcdUnhealthy.as_str();
+            || joining.reason == JoiningReason::ClusterLockHeld
+            || joining.reason == JoiningReason::EtcdUnhealthy;
         let code = (!continues).then_some(exit::WAIT);
         return Some((format!("{name}: {}", joining.message), code));
     }
@@ -95,7 +95,7 @@ fn state(machine: &TalosMachine, began: &mut bool) -> Option<(String, Option<u8>
         ),
         (true, None) => ("has joined the cluster.".into(), exit::DONE),
         _ if ready.observed_generation < generation => return None,
-        _ => match Ready::parse(&ready.reason) {
+        _ => match Ready::of(ready.reason) {
             // After a join, the agent reports the machine as ready on its next probe.
             Some(Ready::Maintenance | Ready::NodeNotReady | Ready::EtcdUnhealthy) | None => {
                 let line = format!("{name}: waiting for the agent to start the join");

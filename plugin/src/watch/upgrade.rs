@@ -147,7 +147,7 @@ impl View {
         let is_resumed = cluster
             .upgrade_hold()
             .is_some_and(|hold| cluster.annotation(names::RESUME_UPGRADE) == Some(&hold.token));
-        let code = match Reason::parse(&condition.reason) {
+        let code = match Reason::of(condition.reason) {
             Some(Reason::VersionsMatch) => Some(exit::DONE),
             _ if is_resumed || cluster.upgrade_is_due() || current.is_some() => None,
             _ => Some(exit::WAIT),

@@ -105,12 +105,9 @@ fn awaits_manual_reboot(name: &str, group: &Group<'_>) -> bool {
         .map(|finding| finding.on.reason)
         .peekable();
     let waits = match group.patch(name) {
-        Some(patch) => {
-            readiness(patch).is_some_and(|r| r.reason == PatchReason::RebootPending.as_str())
-        }
+        Some(patch) => readiness(patch).is_some_and(|r| r.reason == PatchReason::RebootPending),
         None => {
-            reasons.peek().is_some()
-                && reasons.all(|reason| reason == PatchReason::RebootPending.as_str())
+            reasons.peek().is_some() && reasons.all(|reason| reason == PatchReason::RebootPending)
         }
     };
     waits && settings.is_none_or(|s| s.reboots != Reboots::Automatic)

@@ -329,7 +329,7 @@ fn the_optional_health_checks_fail_for_exactly_the_reasons_that_need_action() {
         for reason in UpgradeReason::ALL.iter().map(|own| own.as_str()) {
             assert_eq!(
                 words.contains(&reason),
-                !ichor_api::reason::is_obstacle(reason),
+                !ichor_api::reason::Reason::named(reason).is_obstacle(),
                 "{file}: {reason}"
             );
         }

@@ -103,10 +103,9 @@ fn an_invalid_blocked_or_declined_request_writes_nothing() {
 #[test]
 fn why_and_the_watch_report_every_reason_that_needs_action() {
     let cluster = cluster();
-    for reason in UpgradeReason::ALL
-        .iter()
-        .filter(|r| r.needs_action() && **r != UpgradeReason::Restored)
-    {
+    for reason in UpgradeReason::ALL.iter().filter(|r| {
+        ichor_api::reason::Reason::from(**r).is_obstacle() && **r != UpgradeReason::Restored
+    }) {
         report(&cluster, *reason, &json!({"talosVersion": "v1.13.9"}));
         let hold =
             json!({"since": "2026-01-01T00:00:00Z", "held": [{"kind": "Upgrade", "name": "demo"}]});

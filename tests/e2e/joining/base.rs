@@ -49,7 +49,7 @@ fn a_machine_joins_with_the_base_that_an_import_derives_from_running_machines() 
         env.create(object).await;
         env.until_machine("worker-2", "join", |machine| {
             let reason = machine.condition("Ready").map(|ready| &ready.reason);
-            let is_healthy = reason.is_some_and(|reason| reason == "Healthy");
+            let is_healthy = reason.is_some_and(|reason| reason.as_str() == "Healthy");
             is_healthy.then_some(()).ok_or(format!("{reason:?}"))
         })
         .await;

@@ -97,7 +97,7 @@ pub async fn until(cluster: &Cluster, name: &str, reason: &str) {
                 .terminal
                 .log(format_args!("  {}: {last}", ready.reason));
         }
-        (ready.reason == reason && ready.observed_generation == patch.metadata.generation)
+        (ready.reason.as_str() == reason && ready.observed_generation == patch.metadata.generation)
             .then_some(())
     };
     let what = format!("{name} to be {reason}");

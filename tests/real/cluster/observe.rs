@@ -39,7 +39,7 @@ async fn until_status(cluster: &Cluster, what: &str, check: impl Fn(&TalosCluste
 }
 
 fn has_reason(status: &TalosClusterStatus, condition: &str, reason: &str) -> bool {
-    find_condition(&status.conditions, condition).is_some_and(|c| c.reason == reason)
+    find_condition(&status.conditions, condition).is_some_and(|c| c.reason.as_str() == reason)
 }
 
 async fn two_roles_suffice(cluster: &Cluster) -> Backups {

@@ -205,7 +205,7 @@ fn step(operation: &TalosOperation, node: usize) -> Option<&'static str> {
         KubernetesStep::Controllers => "controllers",
         KubernetesStep::Kubelet => "kubelet",
         _ if entry.boot_id.is_some() => "reboot",
-        _ if entry.reason == "Drain" => "drain",
+        _ if entry.reason.as_str() == "Drain" => "drain",
         _ => "install",
     })
 }

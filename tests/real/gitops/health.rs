@@ -55,7 +55,7 @@ async fn merge_versions(
                     .up_to_date()
                     .map(|own| own.reason.clone())
                     .unwrap_or_default();
-                (seen == reason && reported.starts_with(verdict))
+                (seen.as_str() == reason && reported.starts_with(verdict))
                     .then_some(())
                     .ok_or(format!("{seen}: {reported}"))
             },

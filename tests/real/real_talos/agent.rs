@@ -105,7 +105,7 @@ async fn play() {
     let voter = |machine: &TalosMachine| {
         let joined = machine.condition(JOINED).ok_or("new")?;
         let back = !machine.is_being_deleted() && joined.status == ConditionStatus::True;
-        back.then_some(()).ok_or_else(|| joined.reason.clone())
+        back.then_some(()).ok_or_else(|| joined.reason.to_string())
     };
     env.until_machine("cp-4", "be managed again", voter).await;
 
@@ -117,7 +117,7 @@ async fn play() {
     let message = env
         .until_machine("cp-2", "stand still before its reset", |machine| {
             let removal = machine.condition(REMOVAL).ok_or("no condition")?;
-            let done = removal.reason == "NoPartitions";
+            let done = removal.reason.as_str() == "NoPartitions";
             done.then(|| removal.message.clone())
                 .ok_or_else(|| format!("{}: {}", removal.reason, removal.message))
         })
@@ -260,7 +260,7 @@ pub async fn tried(env: &TestEnv, machine: &str, document: &str, reason: &str) {
         let patch = patches.get("network").await.map_err(|e| e.to_string())?;
         let status = patch.status.unwrap_or_default();
         let mut all = status.conditions.iter();
-        let is_so = all.any(|c| c.type_ == READY && c.reason == reason);
+        let is_so = all.any(|c| c.type_ == READY && c.reason.as_str() == reason);
         is_so.then_some(()).ok_or(format!("{status:?}"))
     };
     let what = format!("{document} to be {reason}");

@@ -2,7 +2,7 @@
 
 use ichor_api::conditions::BlockedReason;
 use ichor_api::names::{AUTOMATIC, PAUSE};
-use ichor_api::reason::is_obstacle;
+use ichor_api::reason::Reason;
 use serde_json::{Value, json};
 
 use super::{Invariant, World};
@@ -28,7 +28,8 @@ impl World {
             let reason = operation.reason("Progressing");
             if operation["spec"]["upgrade"].is_object()
                 && operation["metadata"]["annotations"][AUTOMATIC].is_string()
-                && (is_obstacle(reason) || ["WindowClosed", "RolloutPaused"].contains(&reason))
+                && (Reason::named(reason).is_obstacle()
+                    || ["WindowClosed", "RolloutPaused"].contains(&reason))
                 && self
                     .run_command("kubectl ichor plan upgrade")
                     .await
@@ -66,7 +67,7 @@ impl World {
             // A pause outlasts its cause.
             let is_blocked = entry["phase"] != "Paused"
                 && BlockedReason::parse(reason).is_some()
-                && is_obstacle(reason);
+                && Reason::named(reason).is_obstacle();
             if is_blocked && self.plan_allows("reboot", name).await {
                 self.violate(Invariant::PlanAgrees, reason);
             }

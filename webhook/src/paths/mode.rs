@@ -157,7 +157,7 @@ fn pending(
             && ready.is_none_or(|ready| {
                 status.and_then(|status| status.observed_generation) != patch.metadata.generation
                     || matches!(
-                        PatchReason::parse(&ready.reason),
+                        PatchReason::of(ready.reason),
                         Some(PatchReason::Pending | PatchReason::RebootPending)
                     )
             })

@@ -152,7 +152,7 @@ async fn report(
     };
     let now = time::now();
     write(&ctx.client, &current, |status| {
-        rollout::describe(status, &current, phase, reason.as_str(), message);
+        rollout::describe(status, &current, phase, reason, message);
         status.operation = current.spec.operation().map(str::to_owned);
         status.started_at.get_or_insert(Time(now));
         status.finished_at = phase.is_over().then_some(Time(now));

@@ -160,7 +160,7 @@ async fn report_destination(ctx: &Context, cluster: &TalosCluster, new: &BackupS
 async fn update(ctx: &Context, cluster: &TalosCluster, outcome: &Outcome) -> kube::Result<()> {
     let before = cluster
         .condition(BACKED_UP)
-        .and_then(|c| Reason::parse(&c.reason));
+        .and_then(|c| Reason::of(c.reason));
     let condition = condition(outcome, before);
     let new = after(cluster, outcome, time::now()).unwrap_or_default();
     // Before the write, which erases the evidence of the change.
@@ -168,12 +168,8 @@ async fn update(ctx: &Context, cluster: &TalosCluster, outcome: &Outcome) -> kub
     write(&ctx.client, cluster, |status| {
         status.backup = Some(new);
         if let Some((value, reason, message)) = &condition {
-            Conditions(&mut status.conditions, cluster.metadata.generation).set(
-                BACKED_UP,
-                *value,
-                reason.as_str(),
-                message,
-            );
+            Conditions(&mut status.conditions, cluster.metadata.generation)
+                .set(BACKED_UP, *value, *reason, message);
         }
     })
     .await?;

@@ -82,7 +82,7 @@ pub(super) async fn update(
     let is_idle = reason == ObservingReason::ObserveMode;
     let written = write_partial(&ctx.client, &cluster, |status| {
         let mut conditions = Conditions(&mut status.conditions, cluster.metadata.generation);
-        conditions.set(OBSERVING, is_idle.into(), reason.as_str(), &message);
+        conditions.set(OBSERVING, is_idle.into(), reason, &message);
     })
     .await?;
     drop(barrier);
@@ -155,7 +155,7 @@ async fn unfinished(ctx: &Context, cluster: &TalosCluster) -> Result<Option<Stri
 fn is_in_flight(entry: &OperationMachine) -> bool {
     let has_not_returned = entry.phase == OperationPhase::Paused
         && entry.boot_id.is_some()
-        && entry.reason != InstallReason::FallbackBoot.as_str();
+        && entry.reason != InstallReason::FallbackBoot;
     entry.recovered_at.is_none() && (entry.phase == OperationPhase::Running || has_not_returned)
 }
 

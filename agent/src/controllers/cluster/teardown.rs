@@ -62,7 +62,7 @@ pub async fn reconcile(
     if let Some((reason, why)) = must_not(ctx, &cluster, &own).await {
         write(&ctx.client, &cluster, |status| {
             let mut conditions = Conditions(&mut status.conditions, cluster.metadata.generation);
-            conditions.set(READY, ConditionStatus::False, reason.as_str(), &why);
+            conditions.set(READY, ConditionStatus::False, reason, &why);
         })
         .await?;
         return Ok(Some(ctx.settings.retry));
@@ -129,7 +129,7 @@ pub async fn reconcile(
         conditions.set(
             READY,
             ConditionStatus::False,
-            ClusterReason::TearingDown.as_str(),
+            ClusterReason::TearingDown,
             &message,
         );
     })

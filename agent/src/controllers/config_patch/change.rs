@@ -48,9 +48,9 @@ fn adds_removal(old: &TalosConfigPatchStatus, new: &TalosConfigPatchStatus) -> b
 /// The conditions without messages that count machines, the failed machines, and whether any
 /// machine has a value to remove.
 fn result(status: &TalosConfigPatchStatus) -> impl PartialEq {
-    let counting = [PatchReason::Pending, PatchReason::RebootPending].map(PatchReason::as_str);
+    let counting = [PatchReason::Pending, PatchReason::RebootPending].map(Into::into);
     let conditions = status.conditions.iter().map(|c| {
-        let message = Some(&c.message).filter(|_| !counting.contains(&c.reason.as_str()));
+        let message = Some(&c.message).filter(|_| !counting.contains(&c.reason));
         (
             &c.type_,
             c.status,
@@ -60,8 +60,7 @@ fn result(status: &TalosConfigPatchStatus) -> impl PartialEq {
         )
     });
     let has_failed = |machine: &&PatchedMachine| {
-        machine.state == PatchState::Refused
-            || machine.reason == ConfigurationReason::NotWell.as_str()
+        machine.state == PatchState::Refused || machine.reason == ConfigurationReason::NotWell
     };
     let failed = status.machines.iter().filter(has_failed);
     let failed: Vec<_> = failed
@@ -82,7 +81,7 @@ fn progress(status: &TalosConfigPatchStatus) -> impl PartialEq {
         (&m.name, m.state, &m.removing, detail)
     });
     let mut conditions = status.conditions.iter();
-    let ready = conditions.find(|c| c.type_ == READY && c.reason != PatchReason::Pending.as_str());
+    let ready = conditions.find(|c| c.type_ == READY && c.reason != PatchReason::Pending);
     let counts = (status.applied, status.staged, status.refused);
     (machines.collect::<Vec<_>>(), counts, ready)
 }

@@ -6,6 +6,7 @@ use ichor_api::TalosMachine;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
 use ichor_api::config_patch::{PatchState, PatchedMachine};
 use ichor_api::machine::ConfigurationEntry;
+use ichor_api::reason::Reason;
 use ichor_machine_config::{ParsedPatch, on_record, title};
 use ichor_rules::deletion::list;
 use kube::ResourceExt as _;
@@ -95,18 +96,18 @@ fn describe(
     outstanding: &[&ConfigurationEntry],
     titles: &[String],
     machine: &TalosMachine,
-) -> (PatchState, String, String) {
+) -> (PatchState, Reason, String) {
     let mut sent = outstanding.iter().filter(|own| own.patch.is_empty());
     if let Some((reason, message)) = sent.find_map(|own| refusal(machine, own)) {
-        return (PatchState::Refused, reason.to_string(), message);
+        return (PatchState::Refused, reason.into(), message);
     }
     let waiting = format!("waiting to remove {}", list(titles));
     match machine.condition(CONFIG_APPLIED) {
-        Some(c) if c.reason != ConfigurationReason::Applied.as_str() => (
+        Some(c) if c.reason != ConfigurationReason::Applied => (
             PatchState::Pending,
-            c.reason.clone(),
+            c.reason,
             format!("{waiting}: {}", c.message),
         ),
-        _ => (PatchState::Pending, String::new(), waiting),
+        _ => (PatchState::Pending, Reason::Unset, waiting),
     }
 }

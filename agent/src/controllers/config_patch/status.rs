@@ -8,6 +8,7 @@ use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, PatchReason, RE
 use ichor_api::config_patch::{PatchState, PatchedMachine, TalosConfigPatchStatus};
 use ichor_api::config_record::{HeldChange, HeldReason};
 use ichor_api::machine::EntryState;
+use ichor_api::reason::Reason;
 use ichor_api::{Condition, TalosConfigPatch, TalosMachine};
 use ichor_diagnosis::findings::patch::LISTED;
 use ichor_fleet::queue::reports_setting;
@@ -43,7 +44,7 @@ impl<'m> MachineView<'m> {
     pub fn new(wanted: Arc<Wanted>, machine: &'m TalosMachine) -> Self {
         let recorded = on_record(machine);
         let condition = machine.condition(CONFIG_APPLIED).filter(|condition| {
-            !reports_setting(machine) && condition.reason != ConfigurationReason::Reverted.as_str()
+            !reports_setting(machine) && condition.reason != ConfigurationReason::Reverted
         });
         Self {
             machine,
@@ -79,10 +80,10 @@ pub(super) fn of(
             let before = stored.get(machine.metadata.name.as_deref()?).copied();
             let progress = progress(said, view, failed);
             let mut item = removal::add(progress, before, said, machine, &view.removals)?;
-            if item.reason == ConfigurationReason::RebootPending.as_str()
+            if item.reason == ConfigurationReason::RebootPending
                 && awaits_verdict(machine, machines.iter().map(|view| view.machine))
             {
-                item.reason = ConfigurationReason::Waiting.to_string();
+                item.reason = ConfigurationReason::Waiting.into();
             }
             // Keep `since` while a machine's state is unchanged.
             let before = before.filter(|before| before.state == item.state);
@@ -108,16 +109,16 @@ pub(super) fn of(
         let machine = told.iter().find(|machine| machine.state == state);
         machine.map_or_else(String::new, |m| {
             // That message already names the machine that failed.
-            if m.reason == ConfigurationReason::Reverted.as_str() {
+            if m.reason == ConfigurationReason::Reverted {
                 m.message.clone()
             } else {
                 format!("{}: {}", m.name, m.message)
             }
         })
     };
-    let is_conflict = |m: &PatchedMachine| m.reason == ConfigurationReason::Conflict.as_str();
+    let is_conflict = |m: &PatchedMachine| m.reason == ConfigurationReason::Conflict;
     let needs_reboot = |m: &&PatchedMachine| {
-        m.state == PatchState::Staged || m.reason == ConfigurationReason::RebootPending.as_str()
+        m.state == PatchState::Staged || m.reason == ConfigurationReason::RebootPending
     };
     let rebooting = i32::try_from(told.iter().filter(needs_reboot).count()).unwrap_or(i32::MAX);
     let total = text::count(meant, "machine");
@@ -184,7 +185,7 @@ pub(super) fn of(
         all,
         READY,
         is_ready,
-        reason.as_str(),
+        reason.into(),
         &message,
         generation,
         now,
@@ -331,13 +332,13 @@ fn held(
 fn item(
     machine: &TalosMachine,
     state: PatchState,
-    reason: impl std::fmt::Display,
+    reason: impl Into<Reason>,
     message: String,
 ) -> PatchedMachine {
     PatchedMachine {
         name: machine.metadata.name.clone().unwrap_or_default(),
         state,
-        reason: reason.to_string(),
+        reason: reason.into(),
         message,
         removing: Vec::new(),
         since: None,
@@ -383,7 +384,7 @@ fn progress_of(
         .iter()
         .map(|own| own.map_or(EntryState::Sending, |own| own.state))
         .collect();
-    let reboot_pending = ConfigurationReason::RebootPending.as_str();
+    let reboot_pending = ConfigurationReason::RebootPending;
     let awaits_reboot = !missing.is_empty()
         && missing
             .iter()
@@ -392,7 +393,7 @@ fn progress_of(
         let message = "reboot required; the change is not staged on this machine yet".to_owned();
         return item(machine, PatchState::Pending, reboot_pending, message);
     }
-    let refused = ConfigurationReason::Refused.as_str();
+    let refused = ConfigurationReason::Refused;
     let is = |any: [EntryState; 2]| any.iter().any(|state| states.contains(state));
     let state = if is([EntryState::Sending, EntryState::Tried]) {
         if condition.is_some_and(|c| c.reason == refused) {
@@ -409,15 +410,17 @@ fn progress_of(
     if let (PatchState::Applied, Some(message)) = (state, awaiting_boot(machine, is_contributed)) {
         return item(machine, PatchState::Pending, reboot_pending, message);
     }
-    let applied = ConfigurationReason::Applied.as_str();
+    let applied = ConfigurationReason::Applied;
     let condition = condition.filter(|c| state != PatchState::Applied && c.reason != applied);
     // The reboot may be pending for another patch.
     let condition = condition
         .filter(|c| c.reason != reboot_pending || awaits_reboot || state == PatchState::Staged);
     match condition {
-        Some(condition) => item(machine, state, &condition.reason, condition.message.clone()),
-        None if state == PatchState::Pending => item(machine, state, "", "queued".to_owned()),
-        None => item(machine, state, "", String::new()),
+        Some(condition) => item(machine, state, condition.reason, condition.message.clone()),
+        None if state == PatchState::Pending => {
+            item(machine, state, Reason::Unset, "queued".to_owned())
+        }
+        None => item(machine, state, Reason::Unset, String::new()),
     }
 }
 

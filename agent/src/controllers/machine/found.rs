@@ -20,7 +20,7 @@ use crate::runtime::time::stamp;
 use crate::status::Conditions;
 
 /// The status, reason and message of the condition `Joined`.
-pub type Joined = (ConditionStatus, &'static str, String);
+pub type Joined = (ConditionStatus, ichor_api::reason::Reason, String);
 
 /// The result of probing a machine, before it is written to status.
 pub struct Found {
@@ -103,7 +103,7 @@ impl Found {
         let joined = (other.left.node_id.is_none() && machine.is_control_plane()).then(|| {
             (
                 ConditionStatus::False,
-                NotJoinedReason::NeverVoter.as_str(),
+                NotJoinedReason::NeverVoter.into(),
                 "another TalosMachine manages this machine".to_owned(),
             )
         });
@@ -181,14 +181,14 @@ pub fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Fo
         .as_ref()
         .and_then(control_plane::is_api_server_ready);
     let all = &mut status.conditions;
-    Conditions(all, generation).set(READY, found.ready, found.reason.as_str(), &found.message);
+    Conditions(all, generation).set(READY, found.ready, found.reason, &found.message);
     if let Some((joined, reason, message)) = found.joined {
         Conditions(all, generation).set(JOINED, joined, reason, &message);
     }
     node::set_conditions(all, generation, found.node_ready, found.schedulable);
     if let Some(checked) = &found.control_plane {
         let (ready, reason, message) = control_plane::condition(checked);
-        Conditions(all, generation).set(CONTROL_PLANE_READY, ready, reason.as_str(), &message);
+        Conditions(all, generation).set(CONTROL_PLANE_READY, ready, reason, &message);
     } else {
         all.retain(|c| c.type_ != CONTROL_PLANE_READY);
     }

@@ -88,7 +88,7 @@ pub async fn membership(
     let own = answered.member_id;
     let listed = own.and_then(|id| list.iter().find(|m| m.id == id));
     let not_joined = |reason: NotJoinedReason, message: &str| {
-        let joined = (ConditionStatus::False, reason.as_str(), message.to_owned());
+        let joined = (ConditionStatus::False, reason.into(), message.to_owned());
         (Some(joined), Member::Unhealthy)
     };
     if let Some(member) = listed {
@@ -102,7 +102,11 @@ pub async fn membership(
         }
         let message = format!("the machine is voting etcd member {id}");
         return (
-            Some((ConditionStatus::True, "Member", message)),
+            Some((
+                ConditionStatus::True,
+                ichor_api::reason::Reason::Member,
+                message,
+            )),
             Member::Healthy,
         );
     }
@@ -133,13 +137,13 @@ pub fn registration(node: Option<&NodeSeen>) -> Joined {
     if node.is_some() {
         (
             ConditionStatus::True,
-            "Node",
+            ichor_api::reason::Reason::Node,
             "the Node is registered".to_owned(),
         )
     } else {
         (
             ConditionStatus::False,
-            NotJoinedReason::NotSeen.as_str(),
+            NotJoinedReason::NotSeen.into(),
             "the Node is not registered".to_owned(),
         )
     }

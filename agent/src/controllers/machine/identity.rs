@@ -78,7 +78,7 @@ pub fn mismatch(machine: &TalosMachine, answered: &Answer) -> Option<Found> {
         // Otherwise the quorum rule would count this worker, and could refuse the object's deletion.
         if answered.machine_type == "worker" && identity.node_id.is_none() {
             let (reason, message) = (NotJoinedReason::NeverVoter, "the machine is a worker");
-            found.joined = Some((ConditionStatus::False, reason.as_str(), message.to_owned()));
+            found.joined = Some((ConditionStatus::False, reason.into(), message.to_owned()));
         }
         return Some(found);
     }

@@ -37,12 +37,7 @@ pub fn compare(before: &TalosMachine, status: &mut TalosMachineStatus) {
     let earlier = format!("It ran {} before", printable(&earlier));
     let message =
         format!("the machine booted an image of Talos {to} that Ichor did not install. {earlier}");
-    conditions.set(
-        IMAGE_CHANGED,
-        ConditionStatus::True,
-        reason.as_str(),
-        &message,
-    );
+    conditions.set(IMAGE_CHANGED, ConditionStatus::True, reason, &message);
     let mut lost = reported(before).unwrap_or_default();
     lost.retain(|name| !contains(&new.extensions, name));
     let overlay = old.overlay.as_ref().filter(|_| new.overlay.is_none());
@@ -54,11 +49,6 @@ pub fn compare(before: &TalosMachine, status: &mut TalosMachineStatus) {
             "an image that Ichor did not install lacks {}. {earlier}",
             printable(&lost)
         );
-        conditions.set(
-            EXTENSIONS_LOST,
-            ConditionStatus::True,
-            reason.as_str(),
-            &message,
-        );
+        conditions.set(EXTENSIONS_LOST, ConditionStatus::True, reason, &message);
     }
 }

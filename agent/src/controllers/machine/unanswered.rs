@@ -114,7 +114,7 @@ pub async fn unanswered(
     if never_voter && !recorded {
         found.joined = Some((
             ConditionStatus::False,
-            NotJoinedReason::NotSeen.as_str(),
+            NotJoinedReason::NotSeen.into(),
             "the agent has not reached the machine's Talos API yet".into(),
         ));
     }

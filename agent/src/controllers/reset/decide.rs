@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use ichor_api::cluster::RemovalOutcome;
-use ichor_api::conditions::{BlockedReason, NOT_ACTED_ON, REMOVAL, RemovalStep};
+use ichor_api::conditions::{BlockedReason, REMOVAL, RemovalStep};
 use ichor_api::machine::ResetRequest;
 use ichor_api::operation::OperationAdmission;
 use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending, Running};
+use ichor_api::reason::Reason;
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_text::printable;
@@ -37,21 +38,25 @@ pub(super) enum Step<'a> {
 /// The status of the operation.
 pub(super) struct Report {
     pub phase: OperationPhase,
-    pub reason: String,
+    pub reason: Reason,
     pub message: String,
 }
 
 impl Report {
-    pub fn new(phase: OperationPhase, reason: &str, message: impl Into<String>) -> Self {
+    pub fn new(
+        phase: OperationPhase,
+        reason: impl Into<Reason>,
+        message: impl Into<String>,
+    ) -> Self {
         Self {
             phase,
-            reason: reason.to_owned(),
+            reason: reason.into(),
             message: message.into(),
         }
     }
 
     pub fn failed(message: String) -> Self {
-        Self::new(Failed, Failed.as_str(), message)
+        Self::new(Failed, Failed, message)
     }
 }
 
@@ -99,12 +104,12 @@ fn without_admission(facts: &Facts<'_>) -> Report {
         Report::failed(format!("the reset of {name} was canceled"))
     } else if facts.awaits_admission {
         let message = "waiting for the webhook to record who requested the reset";
-        Report::new(Pending, RemovalStep::Check.as_str(), message)
+        Report::new(Pending, RemovalStep::Check, message)
     } else {
         let message = format!(
             "{name} was not reset, because the operation has no admission record: it is older than the TalosMachine or this release of Ichor, or the webhook was interrupted. {RETRY}"
         );
-        Report::new(Failed, NOT_ACTED_ON, message)
+        Report::new(Failed, Reason::NotActedOn, message)
     }
 }
 
@@ -131,9 +136,9 @@ fn obstacle(facts: &Facts<'_>, machine: &TalosMachine) -> Option<String> {
 fn mirror(machine: &TalosMachine) -> Report {
     let Some(removal) = machine.condition(REMOVAL) else {
         let message = "waiting for the machine's removal to start";
-        return Report::new(Pending, RemovalStep::Lock.as_str(), message);
+        return Report::new(Pending, RemovalStep::Lock, message);
     };
-    let phase = if removal.reason == BlockedReason::Held.as_str() {
+    let phase = if removal.reason == BlockedReason::Held {
         Paused
     } else if removal.status == ConditionStatus::True
         || machine.has_finished(RemovalStep::Lock)
@@ -143,7 +148,7 @@ fn mirror(machine: &TalosMachine) -> Report {
     } else {
         Pending
     };
-    Report::new(phase, &removal.reason, &removal.message)
+    Report::new(phase, removal.reason, &removal.message)
 }
 
 /// The status once the admitted TalosMachine is gone.
@@ -161,14 +166,14 @@ fn result(facts: &Facts<'_>, admission: &OperationAdmission) -> Report {
     // A cluster that is being deleted recreates nothing.
     if is_saved && !facts.cluster.is_some_and(TalosCluster::is_being_deleted) {
         let message = format!("recreating TalosMachine {name}");
-        return Report::new(Running, RemovalStep::Finish.as_str(), message);
+        return Report::new(Running, RemovalStep::Finish, message);
     }
     let complete = |result: &str| {
         let message = format!(
             "{name} {result} (requested by {}). The machine rejoins after an approval",
             printable(&admission.requested_by)
         );
-        Report::new(Complete, Complete.as_str(), message)
+        Report::new(Complete, Complete, message)
     };
     match record.outcome {
         RemovalOutcome::Wiped => complete("has left the cluster and was wiped"),

@@ -1,6 +1,7 @@
 //! Asks the rollout and the safeguards whether a change may start, and prepares its record.
 
 use ichor_api::machine::{ConfigurationEntry, EntryState};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::reason::Reason;
 use ichor_api::recovery::Recovery;
 use ichor_api::{TalosCluster, TalosMachine};
@@ -14,7 +15,6 @@ use kube::ResourceExt as _;
 
 use super::assess::Observed;
 use super::new_pods;
-use crate::engine::Blocked;
 use crate::error::PassError;
 use crate::probe::machines::related;
 use crate::probe::{api_server, pod_network};
@@ -54,11 +54,14 @@ impl Start<'_> {
         }
         if is_sending_restart || (begins_restart && gate.is_none()) {
             let checked = Box::pin(self.check_safeguards(ctx, observed)).await?;
-            gate = gate.or(checked.failed().map(Blocked::from));
+            gate = gate.or(checked.failed().map(Obstacle::from));
             observed.checked = Some(checked);
         }
         if let Some(gate) = gate {
-            observed.obstacle = gate.obstacle(machine.configuration_obstacle());
+            observed.obstacle = gate.record(
+                machine.configuration_obstacle(),
+                crate::runtime::time::stamp(),
+            );
             observed.snapshot.gate.get_or_insert(gate.message);
         } else if !observed.snapshot.settled {
             // The gates were not evaluated, for example because the agent has just restarted.
@@ -169,7 +172,7 @@ impl Start<'_> {
 }
 
 /// An API server that already fails would fail the trial, so only its possible repairs may start.
-async fn failing_api_server(ctx: &Context, observed: &Observed) -> Option<Blocked> {
+async fn failing_api_server(ctx: &Context, observed: &Observed) -> Option<Obstacle> {
     if observed.is_undo()
         || observed.restarts_api_server()
         || !observed.network_patches().is_empty()
@@ -180,7 +183,7 @@ async fn failing_api_server(ctx: &Context, observed: &Observed) -> Option<Blocke
     let cause = api_server::serving(ctx, &observed.machine, talos)
         .await?
         .err()?;
-    Some(Blocked::new(
+    Some(Obstacle::new(
         Reason::Waiting,
         format!("waiting for the health check to pass before applying patches: {cause}"),
     ))

@@ -1,8 +1,8 @@
 //! What a configuration change needs from the rollout that runs it. `all` are the cluster's machines.
 
+use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosMachine};
 
-use crate::engine::Blocked;
 use crate::error::PassError;
 use crate::runtime::context::Context;
 
@@ -16,7 +16,7 @@ pub trait Order: Sync {
         machine: &TalosMachine,
         all: &[&TalosMachine],
         entries: &[String],
-    ) -> Result<(), Blocked>;
+    ) -> Result<(), Obstacle>;
 
     /// Whether a reboot waits for `machine` to stage its changes, while a pause or a maintenance
     /// window holds the restarts that would come first.

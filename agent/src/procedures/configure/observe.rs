@@ -315,8 +315,7 @@ fn halt(ctx: &Context, cluster: &TalosCluster, machine: &TalosMachine) -> Option
     let operations = ctx.operations_around(machine);
     let unfinished = operations.iter().filter(|o| !o.phase().is_over());
     let mut entries = unfinished.filter_map(|operation| operation.entry(&name));
-    let is_awaited =
-        entries.any(|entry| entry.reason == ichor_api::reason::Reason::Staging.as_str());
+    let is_awaited = entries.any(|entry| entry.reason == ichor_api::reason::Reason::Staging);
     (!is_awaited).then_some(hold)
 }
 

@@ -237,7 +237,7 @@ pub(super) fn set_trial_health(
         _ if !may_run => {}
         Ok(()) => all.retain(|condition| condition.type_ != TRIAL_UNHEALTHY),
         Err(cause) => {
-            let (reason, message) = (cause.reason().as_str(), cause.to_string());
+            let (reason, message) = (cause.reason(), cause.to_string());
             Conditions(all, generation).set(
                 TRIAL_UNHEALTHY,
                 ConditionStatus::True,
@@ -282,7 +282,7 @@ pub(super) fn set_applied(
         all,
         CONFIG_APPLIED,
         so,
-        reason.as_str(),
+        reason.into(),
         message,
         generation,
         since,
@@ -292,12 +292,7 @@ pub(super) fn set_applied(
             Scope::Machine => (true, "no patch can be applied to the machine"),
             Scope::Setting => (false, "only some settings cannot be applied"),
         };
-        Conditions(all, generation).set(
-            CONFIG_BLOCKED,
-            is_blocked.into(),
-            reason.as_str(),
-            message,
-        );
+        Conditions(all, generation).set(CONFIG_BLOCKED, is_blocked.into(), reason, message);
     } else {
         all.retain(|condition| condition.type_ != CONFIG_BLOCKED);
     }

@@ -13,7 +13,7 @@ pub type Refused = (JoiningReason, String);
 pub fn was_configured(machine: &TalosMachine) -> bool {
     use JoiningReason::{CatchingUp, Starting, TakesLong};
     machine.condition(JOINING).is_some_and(|joining| {
-        let reason = JoiningReason::parse(&joining.reason);
+        let reason = JoiningReason::of(joining.reason);
         matches!(reason, Some(Starting | CatchingUp | TakesLong))
     })
 }

@@ -169,8 +169,7 @@ async fn report(
 ) -> kube::Result<TalosMachine> {
     let (generation, value) = (machine.metadata.generation, is_progressing.into());
     write(&ctx.client, machine, |status| {
-        let (all, reason) = (&mut status.conditions, reason.as_str());
-        Conditions(all, generation).set(JOINING, value, reason, message);
+        Conditions(&mut status.conditions, generation).set(JOINING, value, reason, message);
     })
     .await
 }

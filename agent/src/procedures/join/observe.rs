@@ -110,7 +110,7 @@ pub(super) async fn observe(
     // Any other problem in the `Ready` condition takes precedence.
     let waits = machine
         .condition(READY)
-        .is_some_and(|ready| ready.reason == MachineReadyReason::Maintenance.as_str());
+        .is_some_and(|ready| ready.reason == MachineReadyReason::Maintenance);
     let asked = machine.spec.join.is_some() && machine.spec.approved && waits;
     let mut refused = None;
     let mut ready = None;

@@ -51,7 +51,7 @@ impl Request for FirstConfiguration {
             Conditions(&mut status.conditions, before.machine.metadata.generation).set(
                 CONFIG_APPLIED,
                 ConditionStatus::False,
-                ConfigurationReason::Waiting.as_str(),
+                ConfigurationReason::Waiting,
                 "the patches are verified when the machine has joined",
             );
         }

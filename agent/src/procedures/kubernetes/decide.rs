@@ -1,8 +1,8 @@
 //! Decides the next step of one machine's Kubernetes upgrade. No I/O.
 
 use ichor_api::conditions::BlockedReason;
+use ichor_api::obstacle::Obstacle;
 
-use crate::engine::Blocked;
 use crate::probe::facts::IntentFacts;
 use ichor_api::reason::Reason;
 
@@ -10,9 +10,9 @@ use ichor_api::reason::Reason;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
     /// The machine cannot be read.
-    Unknown(Blocked),
+    Unknown(Obstacle),
     /// Its configuration needs a change, which an obstacle may prevent.
-    Outdated(Option<Blocked>),
+    Outdated(Option<Obstacle>),
     /// Its configuration has the images, but a component is not ready with them.
     Starting(String),
     /// Ready, but not yet for long enough to rule out a crash loop.
@@ -44,9 +44,9 @@ pub struct Facts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Release the lock and the slot, and retry later.
-    Block(Blocked),
+    Block(Obstacle),
     /// Like `Block`, but only a resume continues.
-    Pause(Blocked),
+    Pause(Obstacle),
     /// Pause, because the components did not become ready.
     GiveUp(String),
     /// Stay paused.
@@ -79,7 +79,7 @@ pub fn next(facts: &Facts) -> Step {
     // Neither a pause nor a cancellation releases the lock while a component may be restarting.
     if facts.in_flight && !facts.is_abandoned {
         match &facts.found {
-            Found::Unknown(Blocked { message, .. }) | Found::Starting(message) => {
+            Found::Unknown(Obstacle { message, .. }) | Found::Starting(message) => {
                 let step = if facts.is_overdue {
                     Step::GiveUp
                 } else {
@@ -97,7 +97,7 @@ pub fn next(facts: &Facts) -> Step {
     if let Some(why) = &facts.skip {
         return Step::Skip(why.clone());
     }
-    let block = |reason, message: &str| Step::Block(Blocked::new(reason, message));
+    let block = |reason, message: &str| Step::Block(Obstacle::new(reason, message));
     match &facts.found {
         Found::Stable if facts.awaits_recovery => Step::Complete,
         _ if facts.awaits_recovery => Step::Paused,
@@ -109,7 +109,7 @@ pub fn next(facts: &Facts) -> Step {
             Step::Pause(why.clone())
         }
         Found::Unknown(why) | Found::Outdated(Some(why)) => Step::Block(why.clone()),
-        _ if facts.has_expired => Step::Pause(Blocked::new(
+        _ if facts.has_expired => Step::Pause(Obstacle::new(
             BlockedReason::Held,
             "the request was blocked for too long and needs to be confirmed again",
         )),

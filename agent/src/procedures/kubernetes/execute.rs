@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::BlockedReason;
+use ichor_api::obstacle::Obstacle;
 use ichor_text::shell::Command;
 use ichor_upgrade::kubernetes::Component;
 
@@ -13,7 +14,6 @@ use super::inspect::pull;
 use super::observe::{Observed, observe};
 use super::orders::Report;
 use super::state::State;
-use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::procedure::{Pass, Procedure};
 use crate::engine::refresh;
@@ -59,9 +59,10 @@ impl Procedure for UpgradeComponents<'_> {
                 | Step::Start
                 | Step::Send,
                 Some(cluster),
-            ) if cluster.is_observed() && !observed.restores_edit => {
-                Step::Block(Blocked::observed(cluster))
-            }
+            ) if cluster.is_observed() && !observed.restores_edit => Step::Block(Obstacle::new(
+                BlockedReason::ObserveMode,
+                ichor_rules::mode::cause(cluster),
+            )),
             (step, _) => step,
         }
     }
@@ -79,7 +80,7 @@ impl Procedure for UpgradeComponents<'_> {
                 Some(Next::Return(outcome)) => return Ok(outcome.into()),
                 Some(Next::Wait(cause)) if observed.facts.in_flight => step = Step::Wait(cause),
                 Some(Next::Wait(cause)) => {
-                    step = Step::Block(Blocked::new(BlockedReason::OutcomeUnknown, cause));
+                    step = Step::Block(Obstacle::new(BlockedReason::OutcomeUnknown, cause));
                 }
                 None => {}
             }
@@ -148,7 +149,7 @@ impl UpgradeComponents<'_> {
                     // The holder may be another agent that is about to send the call, so the slot stays taken.
                     Report::Running(refused.message)
                 } else {
-                    Report::Blocked(Blocked::new(refused.reason, refused.message))
+                    Report::Blocked(Obstacle::new(refused.reason, refused.message))
                 }
             }
             Step::Start => {
@@ -172,8 +173,12 @@ impl UpgradeComponents<'_> {
                             .await;
                     }
                     Ok((_, None)) | Err(Unsent::Changed(_)) => return Ok(Outcome::Again),
-                    Err(Unsent::Refused(TALOS_REFUSED, why)) => Report::Paused(Blocked::check(why)),
-                    Err(Unsent::Refused(reason, why)) => Report::Blocked(Blocked::new(reason, why)),
+                    Err(Unsent::Refused(TALOS_REFUSED, why)) => {
+                        Report::Paused(Obstacle::preflight(why))
+                    }
+                    Err(Unsent::Refused(reason, why)) => {
+                        Report::Blocked(Obstacle::new(reason, why))
+                    }
                 }
             }
             Step::Settle => return settle(ctx, run, machine?).await,

@@ -1,5 +1,6 @@
 //! Determines which version a component actually runs, and whether it is ready.
 
+use ichor_api::obstacle::Obstacle;
 use ichor_k8s::DirectReader;
 use ichor_text::printable;
 use ichor_upgrade::Version;
@@ -7,7 +8,6 @@ use ichor_upgrade::kubernetes::{Component, image_version};
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::inspect::Inspection;
-use crate::engine::Blocked;
 use crate::probe::node::is_ready;
 use crate::runtime::errors::chain;
 use ichor_api::reason::Reason;
@@ -17,8 +17,8 @@ pub(super) struct Running {
     pub is_ready: bool,
 }
 
-pub(super) fn not_ready(message: &str) -> Blocked {
-    Blocked::new(Reason::ComponentNotReady, printable(message))
+pub(super) fn not_ready(message: &str) -> Obstacle {
+    Obstacle::new(Reason::ComponentNotReady, printable(message))
 }
 
 /// Checks that the enabled `components` are ready, and run `version` if one is given.
@@ -27,7 +27,7 @@ pub(super) async fn check(
     machine: &Inspection,
     components: &[Component],
     version: Option<&Version>,
-) -> Result<(), Blocked> {
+) -> Result<(), Obstacle> {
     let mut components = components.to_vec();
     // Without its kubelet, no pod is ready either.
     components.sort_by_key(|component| *component != Component::Kubelet);
@@ -55,7 +55,7 @@ pub(super) async fn running(
     reader: &DirectReader,
     machine: &Inspection,
     component: Component,
-) -> Result<Running, Blocked> {
+) -> Result<Running, Obstacle> {
     let unknown = |error: &dyn std::error::Error| {
         not_ready(&format!("cannot check {component}: {}", chain(error)))
     };

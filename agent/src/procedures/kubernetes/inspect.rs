@@ -4,6 +4,7 @@ use ichor_api::conditions::BlockedReason;
 use ichor_api::kubernetes::KubernetesReason::{
     ConfigurationInProgress, ImageUnavailable, RemovedFeatureInUse,
 };
+use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::virtual_ip::{StillWithdrawn, is_withdrawn};
 use ichor_rules::belonging::{Belonging, belonging};
@@ -15,7 +16,6 @@ use ichor_upgrade::Version;
 use ichor_upgrade::kubernetes::{Component, PathError, image_version, removed, retag};
 use serde_json::{Value, json};
 
-use crate::engine::Blocked;
 use crate::engine::pull::{NotPulled, Pull};
 use crate::engine::state::Slot;
 use crate::probe::api_server::{self, Serving};
@@ -31,13 +31,13 @@ pub async fn connect(
     ctx: &Context,
     cluster: &TalosCluster,
     machine: &TalosMachine,
-) -> Result<(Box<Answer>, TalosClient), Blocked> {
+) -> Result<(Box<Answer>, TalosClient), Obstacle> {
     use BlockedReason::{CredentialsInvalid, IdentityMismatch, NodeUnreachable, OtherMayLeave};
     if let Some(duplicate) = reported_duplicate(cluster)
         .map(str::to_owned)
         .map(duplicate)
     {
-        return Err(Blocked::check(duplicate));
+        return Err(Obstacle::preflight(duplicate));
     }
     let is_managed =
         machine.has_finalizer() && belonging(machine, Some(cluster)) == Belonging::Governed;
@@ -61,7 +61,7 @@ pub async fn connect(
             "the machine at spec.address is not a known member of this cluster".to_owned(),
         ),
     };
-    Err(Blocked::new(reason, printable(&message)))
+    Err(Obstacle::new(reason, printable(&message)))
 }
 
 /// One machine's configuration and images. It contains keys, so it has no `Debug`.
@@ -80,7 +80,7 @@ impl Inspection {
         ctx: &Context,
         cluster: &TalosCluster,
         machine: &TalosMachine,
-    ) -> Result<Self, Blocked> {
+    ) -> Result<Self, Obstacle> {
         let (answer, talos) = connect(ctx, cluster, machine).await?;
         let (configuration, persistent) =
             talos.configurations().await.map_err(ComponentError::from)?;
@@ -108,19 +108,19 @@ impl Inspection {
     }
 
     /// Talos replaces the whole configuration, which would discard a staged one or keep a trial.
-    pub(super) fn check_settled(&self) -> Result<(), Blocked> {
+    pub(super) fn check_settled(&self) -> Result<(), Obstacle> {
         if is_withdrawn(&self.configuration) {
-            return Err(Blocked::check(StillWithdrawn));
+            return Err(Obstacle::preflight(StillWithdrawn));
         }
         if !self.has_pending_change {
             return Ok(());
         }
         let message = "the machine has a staged configuration, which a reboot applies, or runs a trial, which ends within minutes";
-        Err(Blocked::new(ConfigurationInProgress, message))
+        Err(Obstacle::new(ConfigurationInProgress, message))
     }
 
     /// Checks that every component can change to `version`. Only a user may lower a patch version.
-    pub fn check(&self, version: &Version, is_automatic: bool) -> Result<(), Blocked> {
+    pub fn check(&self, version: &Version, is_automatic: bool) -> Result<(), Obstacle> {
         self.check_settled()?;
         let documents = components::documents(&self.configuration)?;
         let mut settings = Vec::new();
@@ -128,9 +128,11 @@ impl Inspection {
             let current = image_version(image).ok_or(ComponentError::Untagged(component))?;
             component
                 .check_path(&current, version)
-                .map_err(Blocked::check)?;
+                .map_err(Obstacle::preflight)?;
             if is_automatic && current > *version {
-                return Err(Blocked::check(PathError::Downgrade(component, current)));
+                return Err(Obstacle::preflight(PathError::Downgrade(
+                    component, current,
+                )));
             }
             settings.extend(removed::settings(&documents, component, &current, version));
         }
@@ -141,11 +143,11 @@ impl Inspection {
             "Kubernetes {version} does not support these settings: {}. Remove them from the machine configuration",
             settings.join(", ")
         );
-        Err(Blocked::new(RemovedFeatureInUse, message))
+        Err(Obstacle::new(RemovedFeatureInUse, message))
     }
 
     /// A digest is a decision to run exactly that image, which only the user may give up.
-    fn check_digests(&self, documents: &[Value], version: &Version) -> Result<(), Blocked> {
+    fn check_digests(&self, documents: &[Value], version: &Version) -> Result<(), Obstacle> {
         let patches = self.images.keys().filter_map(|component| {
             let (image, _) = component.image(documents)?.split_once('@')?;
             let (index, path) = component.locate(documents)?;
@@ -165,7 +167,7 @@ impl Inspection {
         let command = patches
             .iter()
             .fold(command, |command, patch| command.flag("--patch", patch));
-        Err(Blocked::check(format!(
+        Err(Obstacle::preflight(format!(
             "the upgrade would drop the digest that pins the image of {}. To continue with tags only: {command}",
             names.join(", ")
         )))
@@ -180,16 +182,16 @@ pub async fn pull(
     talos: &TalosClient,
     images: &Images,
     version: &Version,
-) -> Result<(), Blocked> {
+) -> Result<(), Obstacle> {
     let polled = Pull::of(pull, retagged(images, version))
         .await
         .poll(ctx, talos, operation)
         .await;
     polled.map_err(|why| match why {
-        NotPulled::Pulling => Blocked::new(PullingImages, format!("pulling the images of Kubernetes {version}")),
+        NotPulled::Pulling => Obstacle::new(PullingImages, format!("pulling the images of Kubernetes {version}")),
         NotPulled::Failed(image, error) => {
             let message = format!("failed to pull {image}: {error}. Check the version and the registry; the agent keeps retrying");
-            Blocked::new(ImageUnavailable, printable(&message))
+            Obstacle::new(ImageUnavailable, printable(&message))
         }
     })
 }

@@ -1,6 +1,7 @@
 //! Reads the state on which one step of a machine's Kubernetes upgrade is decided.
 
 use ichor_api::kubernetes::KubernetesReason::{ConfigurationInProgress, DowntimeNotAllowed};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::recovery::Recovery;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_k8s::DirectReader;
@@ -16,7 +17,6 @@ use super::health::{self, not_ready};
 use super::inspect::Inspection;
 use super::orders::{Objects, Orders};
 use super::state::{State, Timer};
-use crate::engine::Blocked;
 use crate::engine::rollout::Rollout;
 use crate::engine::steps::Run;
 use crate::error::PassError;
@@ -208,10 +208,10 @@ async fn probe(
     observed: &mut Observed,
     machines: &FreshMachines,
     state: &mut State,
-) -> Result<Found, Blocked> {
+) -> Result<Found, Obstacle> {
     let (Some(machine), Some(cluster)) = (&observed.subject.machine, &observed.subject.cluster)
     else {
-        return Err(Blocked::check(
+        return Err(Obstacle::preflight(
             "the TalosMachine or its TalosCluster does not exist",
         ));
     };
@@ -224,7 +224,7 @@ async fn probe(
         ctx.credentials
             .kubernetes(cluster)
             .await
-            .map_err(Blocked::check)?,
+            .map_err(Obstacle::preflight)?,
     );
     let inspection = Inspection::read(ctx, cluster, machine).await?;
     let active = &inspection.configuration;
@@ -261,7 +261,11 @@ async fn probe(
             Box::pin(check_safeguards(ctx, cluster, machine, machines, observed)).await
         };
         Found::Outdated(match checked.await {
-            Ok(checked) => observed.checked.insert(checked).failed().map(Blocked::from),
+            Ok(checked) => observed
+                .checked
+                .insert(checked)
+                .failed()
+                .map(Obstacle::from),
             Err(why) => Some(why),
         })
     };
@@ -273,9 +277,9 @@ async fn check_machine(
     reader: &DirectReader,
     machine: &TalosMachine,
     inspection: &Inspection,
-) -> Result<(), Blocked> {
+) -> Result<(), Obstacle> {
     if overwritten(machine).is_some() {
-        return Err(Blocked::new(
+        return Err(Obstacle::new(
             ConfigurationInProgress,
             "waiting for the agent to restore another client's configuration change",
         ));
@@ -301,19 +305,19 @@ async fn check_safeguards(
     machine: &TalosMachine,
     machines: &FreshMachines,
     observed: &Observed,
-) -> Result<Checked, Blocked> {
+) -> Result<Checked, Obstacle> {
     let mut peers = Peers::default();
     if machine.is_control_plane() {
         let client = ctx
             .credentials
             .kubernetes(cluster)
             .await
-            .map_err(Blocked::check)?;
+            .map_err(Obstacle::preflight)?;
         let config = ctx
             .credentials
             .talos(cluster)
             .await
-            .map_err(Blocked::check)?;
+            .map_err(Obstacle::preflight)?;
         let relied_on = [&observed.peers[..], std::slice::from_ref(machine)].concat();
         peers = peers::read(ctx, &client, &config, &relied_on, &machine.name_any()).await;
     }
@@ -322,7 +326,7 @@ async fn check_safeguards(
     safeguards
         .check(ctx, Disruption::Restart)
         .await
-        .map_err(Blocked::check)
+        .map_err(Obstacle::preflight)
 }
 
 /// Checks that the components of the other control planes can take over. This also verifies the
@@ -332,10 +336,10 @@ async fn check_peers(
     reader: &DirectReader,
     cluster: &TalosCluster,
     observed: &Observed,
-) -> Result<(), Blocked> {
+) -> Result<(), Obstacle> {
     if observed.peers.is_empty() && !observed.orders.allows_downtime {
         let message = "the upgrade would restart the only API server. To accept that, set spec.rollout.allowDowntime to true";
-        return Err(Blocked::new(DowntimeNotAllowed, message));
+        return Err(Obstacle::new(DowntimeNotAllowed, message));
     }
     for peer in &observed.peers {
         let checked = async {

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use ichor_api::kubernetes::KubernetesStep;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase;
 use ichor_api::reason::Reason;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_upgrade::Version;
 use ichor_upgrade::kubernetes::Component;
 
-use crate::engine::Blocked;
 use crate::engine::rollout::{Progress, Rollout, Subject};
 use crate::runtime::context::Context;
 use crate::runtime::time::elapsed;
@@ -117,8 +117,8 @@ impl Objects {
 
 /// The state of one machine within the operation.
 pub enum Report {
-    Blocked(Blocked),
-    Paused(Blocked),
+    Blocked(Obstacle),
+    Paused(Obstacle),
     Running(String),
     Skipped(String),
     Complete(String),

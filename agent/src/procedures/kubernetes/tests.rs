@@ -1,9 +1,9 @@
 //! Tests the decisions that the end-to-end tests cannot time.
 
 use ichor_api::conditions::IntentStep;
+use ichor_api::obstacle::Obstacle;
 
 use super::decide::{Facts, Found, Step, next};
-use crate::engine::Blocked;
 use crate::probe::facts::IntentFacts;
 
 fn in_flight(found: Found) -> Facts {
@@ -49,7 +49,11 @@ fn a_lost_call_is_settled_only_when_it_has_arrived_or_cannot_arrive() {
     assert!(settles(Found::Outdated(None), true, false));
     assert!(!settles(Found::Outdated(None), true, true));
     assert!(!settles(Found::Outdated(None), false, false));
-    assert!(!settles(Found::Unknown(Blocked::check("")), false, false));
+    assert!(!settles(
+        Found::Unknown(Obstacle::preflight("")),
+        false,
+        false
+    ));
 }
 
 #[test]
@@ -64,7 +68,7 @@ fn a_pause_prevents_the_call_but_not_its_verification() {
     for found in [
         Found::Starting(String::new()),
         Found::Ready,
-        Found::Unknown(Blocked::check("")),
+        Found::Unknown(Obstacle::preflight("")),
     ] {
         assert!(matches!(paused(found), Step::Wait(_)));
     }

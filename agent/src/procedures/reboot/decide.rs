@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use ichor_api::conditions::{BlockedReason, IntentStep};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase;
 use ichor_rules::Check;
 use ichor_talos::Stage;
 
 pub use super::install::decide::InstallFact;
 use super::install::decide::{self as install, Evidence, InstallStep};
-use crate::engine::Blocked;
 use crate::engine::rollout::BootOutcome;
 use crate::probe::facts::{Answer, DrainFact, IntentFacts};
 use crate::runtime::time::minutes;
@@ -84,7 +84,7 @@ pub struct Snapshot {
     /// Why the reboot waits for configuration changes to be staged, if it does.
     pub staging: Option<String>,
     /// Why an operation on one machine waits for replicated storage, if it does.
-    pub storage: Option<Blocked>,
+    pub storage: Option<Obstacle>,
     /// Whether the configuration changes that the machine booted with have proved healthy.
     pub boot: BootOutcome,
     pub install: InstallFact,
@@ -135,7 +135,7 @@ pub enum Step {
     AwaitStaging {
         message: String,
     },
-    AwaitStorage(Blocked),
+    AwaitStorage(Obstacle),
     AcquireLock,
     /// Take a slot in the rollout.
     Start,

@@ -189,7 +189,8 @@ async fn execute(
             Ok(Outcome::Done)
         }
         Step::AwaitStorage(wait) => {
-            let obstacle = wait.obstacle(observed.operation.obstacle());
+            let obstacle =
+                wait.record(observed.operation.obstacle(), crate::runtime::time::stamp());
             observed.operation = crate::status::write(&ctx.client, &observed.operation, |status| {
                 status.obstacle = obstacle;
             })

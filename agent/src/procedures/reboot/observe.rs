@@ -91,7 +91,7 @@ impl Inputs {
 
     pub fn is_paused_for(&self, reason: Reason) -> bool {
         self.entry()
-            .is_some_and(|m| m.phase == OperationPhase::Paused && m.reason == reason.as_str())
+            .is_some_and(|m| m.phase == OperationPhase::Paused && m.reason == reason)
     }
 
     pub fn subject(&self) -> Subject<'_> {

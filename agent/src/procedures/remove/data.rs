@@ -122,7 +122,7 @@ pub(super) async fn add_erased(
 fn is_blocked(machine: &TalosMachine) -> bool {
     machine
         .condition(REMOVAL)
-        .is_some_and(|c| c.reason == BlockedReason::LocalData.as_str())
+        .is_some_and(|c| c.reason == BlockedReason::LocalData)
 }
 
 /// While this rule blocks, the status keeps naming the data. A long block becomes a hold only when
@@ -163,7 +163,7 @@ mod tests {
         crate::status::removal::set_blocked(
             machine.status.get_or_insert_default(),
             None,
-            "LocalData",
+            BlockedReason::LocalData,
             "",
         );
         let blocking = Check::wait(Rule::LocalData, BlockedReason::LocalData, None, "");

@@ -145,7 +145,7 @@ async fn blocked(
     message: &str,
 ) -> Result<Pass<Observed>, PassError> {
     let generation = observed.machine.metadata.generation;
-    let reason = BlockedReason::DrainFailed.as_str();
+    let reason = BlockedReason::DrainFailed;
     let key = Key::of(&observed.machine);
     let current: Option<TalosMachine> = ctx.reader.get(&key.namespace, &key.name).await?;
     let written = write(&ctx.client, &current.ok_or(PassError::Gone)?, |status| {
@@ -162,7 +162,7 @@ async fn blocked(
     if let Some(pass) = pass.filter(|_| is_retrying) {
         announce(ctx, run, &written, pass).await;
     }
-    ctx.metrics.count_blocked(reason);
+    ctx.metrics.count_blocked(reason.as_str());
     if is_retrying && run.lock.holder().is_some() && observed.snapshot.urgent_waiter.is_some() {
         // The next pass yields.
         return Ok(Outcome::Again.into());

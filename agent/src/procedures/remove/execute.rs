@@ -284,7 +284,7 @@ async fn block(
     let past_leave = observed.snapshot.machine.did(RemovalStep::LeaveEtcd);
     let starts_again = !past_leave && observed.snapshot.intent.is_none();
     let report = write(&ctx.client, &observed.machine, |status| {
-        set_blocked(status, generation, reason.as_str(), message);
+        set_blocked(status, generation, reason, message);
         if let Some(erased) = &observed.erased {
             erased.store(status);
         }
@@ -412,7 +412,7 @@ async fn wait(
     let is_reported = observed
         .machine
         .condition(REMOVAL)
-        .is_some_and(|c| c.status == ConditionStatus::True && c.reason == step.as_str());
+        .is_some_and(|c| c.status == ConditionStatus::True && c.reason == step);
     let stopped = observed.snapshot.intent.as_ref();
     let stopped = stopped.is_some_and(|intent| intent.seen_stopping);
     write(&ctx.client, &observed.machine, |status| {
@@ -567,7 +567,7 @@ async fn let_go(
             "the removal cannot be canceled yet because releasing the cluster lock failed: {error}. The agent keeps retrying"
         );
         write(&ctx.client, &observed.machine, |status| {
-            let reason = BlockedReason::ClusterLockHeld.as_str();
+            let reason = BlockedReason::ClusterLockHeld;
             let generation = observed.machine.metadata.generation;
             set_blocked(status, generation, reason, &message);
         })

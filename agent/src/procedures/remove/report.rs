@@ -18,7 +18,7 @@ pub(crate) fn update_ready(
 ) {
     use ichor_api::conditions::MachineReadyReason as Reason;
     let was = |reason: Reason| {
-        find_condition(&status.conditions, READY).is_some_and(|c| c.reason == reason.as_str())
+        find_condition(&status.conditions, READY).is_some_and(|c| c.reason == reason)
     };
     let (reason, message) = match (&seen.target, &seen.node) {
         (TargetFact::Silent { why }, _) => (Reason::NodeUnreachable, why.clone()),
@@ -35,7 +35,7 @@ pub(crate) fn update_ready(
         _ => return,
     };
     let ready = (reason == Reason::Healthy).into();
-    Conditions(&mut status.conditions, generation).set(READY, ready, reason.as_str(), &message);
+    Conditions(&mut status.conditions, generation).set(READY, ready, reason, &message);
 }
 
 /// Records that `call` is about to be sent.

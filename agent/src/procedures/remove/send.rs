@@ -74,7 +74,7 @@ impl Request for Call {
         if let Unsent::Refused(reason, why) = why {
             let message = format!("{why}. The agent keeps retrying");
             let generation = before.machine.metadata.generation;
-            set_blocked(status, generation, reason.as_str(), &message);
+            set_blocked(status, generation, *reason, &message);
         }
     }
 

@@ -1,14 +1,14 @@
 //! Applies `spec.rollout.paused` and the maintenance windows.
 
-use crate::engine::Blocked;
 use ichor_api::TalosCluster;
+use ichor_api::obstacle::Obstacle;
 use ichor_rollout::Wait;
 use ichor_schedule::window::{self, closed_until};
 use jiff::Timestamp;
 
 /// Whether the agent may start automatic work at `now`.
-pub fn schedule(cluster: &TalosCluster, now: Timestamp) -> Result<(), Blocked> {
-    window::check(cluster, now).map_err(|closed| Blocked::from(&Wait::Closed(closed)))
+pub fn schedule(cluster: &TalosCluster, now: Timestamp) -> Result<(), Obstacle> {
+    window::check(cluster, now).map_err(|closed| Obstacle::from(&Wait::Closed(closed)))
 }
 
 /// The next time at which a window opens that is closed at `now`.

@@ -3,6 +3,7 @@
 //! The counts and the start of the wait are in the operation's status, so a restart loses neither.
 
 use ichor_api::conditions::RolloutReason::WorkloadsNotReady;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationMachine;
 use ichor_api::recovery::ExpectedWorkload;
 use ichor_api::rollout::EvictedWorkload;
@@ -12,7 +13,6 @@ use ichor_rollout::workloads::{Census, Controller, Owner, Phase, Tally};
 use ichor_text::count;
 use jiff::Timestamp;
 
-use crate::engine::Blocked;
 use crate::probe::workloads::Pods;
 
 /// Controllers that are known to replace their pods. Others are awaited only while they have a pod
@@ -22,7 +22,7 @@ const REPLACING: [&str; 3] = ["ReplicaSet", "StatefulSet", "ReplicationControlle
 #[derive(Debug, PartialEq, Eq)]
 pub enum Replacements {
     Ready,
-    Waiting(Blocked),
+    Waiting(Obstacle),
     /// The rollout continues, with this note in a Warning Event.
     TimedOut(String),
 }
@@ -84,7 +84,7 @@ pub async fn replacements(pods: &Pods, machine: &OperationMachine, now: Timestam
         let message = format!(
             "waiting up to {minutes} minutes for the pods evicted from {name} to have Ready replacements: {cause}"
         );
-        Replacements::Waiting(Blocked::new(WorkloadsNotReady, message))
+        Replacements::Waiting(Obstacle::new(WorkloadsNotReady, message))
     } else {
         Replacements::TimedOut(format!(
             "the rollout continues after waiting {minutes} minutes for the pods evicted from {name} to have Ready replacements: {cause}"

@@ -43,7 +43,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, cache: &Cache) -> fmt:
                 ("cluster", group.name.to_owned()),
                 ("kind", finding.on.kind.to_owned()),
                 ("name", finding.on.name),
-                ("reason", finding.on.reason),
+                ("reason", finding.on.reason.to_string()),
             ];
             gauges.get_or_create(&labels).set(1);
         }

@@ -30,7 +30,7 @@ const STANDING: (&str, &str) = (
 fn standing(machine: &TalosMachine) -> Option<Reading> {
     let removal = machine.condition(REMOVAL)?;
     let stands = machine.is_being_deleted() && removal.status == ConditionStatus::False;
-    let reason = Some(("reason", removal.reason.clone()));
+    let reason = Some(("reason", removal.reason.to_string()));
     stands.then(|| (removal.last_transition_time.0.as_second(), reason))
 }
 
@@ -41,8 +41,8 @@ const CONFIGURATION: (&str, &str) = (
 
 fn unconfigured(machine: &TalosMachine) -> Option<Reading> {
     let told = machine.condition(CONFIG_APPLIED)?;
-    let is_stopped = ichor_api::reason::is_obstacle(&told.reason);
-    let reason = Some(("reason", told.reason.clone()));
+    let is_stopped = told.reason.is_obstacle();
+    let reason = Some(("reason", told.reason.to_string()));
     is_stopped.then(|| (told.last_transition_time.0.as_second(), reason))
 }
 
@@ -55,7 +55,10 @@ const OF_CLUSTERS: [(&str, &str, OfCluster); 8] = [
         |status| {
             let condition = find_condition(&status.conditions, HEALTHY)?;
             let healthy = condition.status == ConditionStatus::True;
-            Some((healthy.into(), Some(("reason", condition.reason.clone()))))
+            Some((
+                healthy.into(),
+                Some(("reason", condition.reason.to_string())),
+            ))
         },
     ),
     (
@@ -64,7 +67,7 @@ const OF_CLUSTERS: [(&str, &str, OfCluster); 8] = [
         |status| {
             let condition = find_condition(&status.conditions, RESTORED)?;
             let since = condition.last_transition_time.0.as_second();
-            let reason = Some(("reason", condition.reason.clone()));
+            let reason = Some(("reason", condition.reason.to_string()));
             // Work is also held while the condition is Unknown.
             (condition.status != ConditionStatus::False).then_some((since, reason))
         },
@@ -119,7 +122,7 @@ const OF_UPGRADES: [(&str, &str, OfCluster); 4] = [
             let condition = find_condition(&status.conditions, UP_TO_DATE)?;
             Some((
                 (condition.status == ConditionStatus::True).into(),
-                Some(("reason", condition.reason.clone())),
+                Some(("reason", condition.reason.to_string())),
             ))
         },
     ),
@@ -128,10 +131,10 @@ const OF_UPGRADES: [(&str, &str, OfCluster); 4] = [
         "Unix time at which an upgrade began to need attention",
         |status| {
             let condition = find_condition(&status.conditions, UP_TO_DATE)
-                .filter(|c| ichor_api::reason::is_obstacle(&c.reason))?;
+                .filter(|c| c.reason.is_obstacle())?;
             Some((
                 condition.last_transition_time.0.as_second(),
-                Some(("reason", condition.reason.clone())),
+                Some(("reason", condition.reason.to_string())),
             ))
         },
     ),

@@ -125,7 +125,7 @@ pub(crate) fn update(
     let record = status.restore_detection.get_or_insert_default();
     let held_for = find_condition(conditions, RESTORED)
         .filter(|_| record.hold.is_some())
-        .and_then(|condition| RestoredReason::parse(&condition.reason));
+        .and_then(|condition| RestoredReason::of(condition.reason));
     // The index catches up, and an old member can return. Neither undoes a restore.
     let suspicion = match (held_for, assessment.suspicion) {
         (Some(RestoredReason::RaftIndexDecreased), _) | (_, Some(Suspicion::IndexDecreased)) => {
@@ -173,7 +173,7 @@ pub(crate) fn update(
             (value, suspicion.reason(), message)
         };
     let generation = cluster.metadata.generation;
-    Conditions(conditions, generation).set(RESTORED, value, reason.as_str(), &message);
+    Conditions(conditions, generation).set(RESTORED, value, reason, &message);
 }
 
 /// Records the members that a restore has left behind, and the machines that run their cluster.

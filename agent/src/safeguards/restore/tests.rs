@@ -65,7 +65,7 @@ fn reconcile(
         work.into_iter().collect(),
     );
     let reason =
-        find_condition(&status.conditions, RESTORED).and_then(|c| RestoredReason::parse(&c.reason));
+        find_condition(&status.conditions, RESTORED).and_then(|c| RestoredReason::of(c.reason));
     cluster.status = Some(status);
     assert_eq!(
         cluster.restore_hold().is_some(),

@@ -3,6 +3,7 @@
 use ichor_api::TalosMachine;
 use ichor_api::conditions::NODE_READY;
 use ichor_api::kubernetes::UnappliedManifest;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase::{Complete, Paused, Pending, Running};
 use ichor_fleet::requests;
 use ichor_rollout::Wait;
@@ -10,7 +11,6 @@ use ichor_rules::deletion::list;
 use ichor_text::count;
 
 use super::{Stop, Upgrade, end};
-use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::probe::health;
 use crate::procedures::kubernetes::connect;
@@ -29,8 +29,8 @@ const REPORTED: usize = 100;
 /// The applied workloads, and how long each has made no progress. A restarted agent applies again.
 pub struct AppliedManifests(Applied, Timers<String>);
 
-fn failed(error: ManifestError) -> Blocked {
-    Blocked::new(
+fn failed(error: ManifestError) -> Obstacle {
+    Obstacle::new(
         Reason::ManifestFailed,
         format!("cannot apply Talos' manifests: {error}. The agent keeps retrying"),
     )
@@ -91,7 +91,7 @@ impl Upgrade<'_> {
         Ok(self.report(phase, Reason::ManifestFailed, &message).await?)
     }
 
-    async fn apply(&self) -> Result<Applied, Blocked> {
+    async fn apply(&self) -> Result<Applied, Obstacle> {
         let _admitted = self.pass_gates().await?;
         let managed = self
             .ctx
@@ -105,12 +105,12 @@ impl Upgrade<'_> {
             .iter()
             .find(|check| !change.ignores(&check.stored.digest))
         {
-            return Err(Blocked::from(&Wait::HealthCheck(failed.clone())));
+            return Err(Obstacle::from(&Wait::HealthCheck(failed.clone())));
         }
         self.send(true).await
     }
 
-    async fn send(&self, defers_dns: bool) -> Result<Applied, Blocked> {
+    async fn send(&self, defers_dns: bool) -> Result<Applied, Obstacle> {
         let (_, talos) = connect(self.ctx, self.cluster, self.first_control_plane()?).await?;
         let admin = Admin::connect(self.ctx, self.cluster, &talos)
             .await

@@ -7,6 +7,7 @@ use ichor_api::TalosMachine;
 use ichor_api::kubernetes::KubernetesReason::{
     ImageUnavailable, PullingImages, RemovedFeatureInUse,
 };
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase::Pending;
 use ichor_k8s::DirectReader;
 use ichor_rules::nodes::NodeSummary;
@@ -17,7 +18,6 @@ use ichor_upgrade::{Version, check_kubernetes};
 use kube::ResourceExt as _;
 
 use super::{Stop, Upgrade};
-use crate::engine::Blocked;
 use crate::probe::components::{self, Images};
 use crate::probe::dry_run::{self, Verdict};
 use crate::procedures::kubernetes::{Inspection, connect, pull};
@@ -35,7 +35,7 @@ impl Upgrade<'_> {
     pub(super) async fn preflight(&mut self) -> Result<Version, Stop> {
         // Each pull is admitted separately.
         drop(self.pass_gates().await?);
-        check_kubernetes(self.included(), &self.version).map_err(Blocked::check)?;
+        check_kubernetes(self.included(), &self.version).map_err(Obstacle::preflight)?;
         let nodes = self.read_nodes().await?;
         self.check_control_planes(&nodes)?;
         let checks: Vec<_> = self
@@ -56,7 +56,7 @@ impl Upgrade<'_> {
         for node in &nodes {
             if let Ok(kubelet) = node.kubelet.parse() {
                 check_kubelet(&node.name, &kubelet, &from, &self.version)
-                    .map_err(Blocked::check)?;
+                    .map_err(Obstacle::preflight)?;
             }
         }
         self.check_apis(first, &from).await?;
@@ -94,7 +94,7 @@ impl Upgrade<'_> {
         Ok(from)
     }
 
-    async fn inspect(&self, machine: &TalosMachine) -> Result<(String, Images), Blocked> {
+    async fn inspect(&self, machine: &TalosMachine) -> Result<(String, Images), Obstacle> {
         let checked = async {
             let found = Box::pin(Inspection::read(self.ctx, self.cluster, machine)).await?;
             found.check(&self.version, self.operation.is_automatic())?;
@@ -113,10 +113,10 @@ impl Upgrade<'_> {
         machine: &TalosMachine,
         found: &Inspection,
         new: &str,
-    ) -> Result<(), Blocked> {
+    ) -> Result<(), Obstacle> {
         match dry_run::send(&found.talos, new).await {
             Verdict::Accepted => Ok(()),
-            Verdict::Rejected(error) => Err(Blocked::check(format!(
+            Verdict::Rejected(error) => Err(Obstacle::preflight(format!(
                 "Talos rejects the images of Kubernetes {} in a dry run: {}",
                 self.version,
                 printable(&redact(error, &[]).to_string())
@@ -130,7 +130,7 @@ impl Upgrade<'_> {
         }
     }
 
-    async fn pull(&self, machine: &TalosMachine, images: &Images) -> Result<(), Blocked> {
+    async fn pull(&self, machine: &TalosMachine, images: &Images) -> Result<(), Obstacle> {
         let pulled = async {
             let (_, talos) = connect(self.ctx, self.cluster, machine).await?;
             pull(
@@ -148,26 +148,26 @@ impl Upgrade<'_> {
             .map_err(|why| Self::on_machine(machine, why))
     }
 
-    fn on_machine(machine: &TalosMachine, why: Blocked) -> Blocked {
+    fn on_machine(machine: &TalosMachine, why: Obstacle) -> Obstacle {
         let name = machine.name_any();
-        Blocked::new(why.reason, format!("{name}: {}", why.message))
+        Obstacle::new(why.reason, format!("{name}: {}", why.message))
     }
 
-    async fn read_nodes(&self) -> Result<Vec<NodeSummary>, Blocked> {
+    async fn read_nodes(&self) -> Result<Vec<NodeSummary>, Obstacle> {
         let client = self
             .ctx
             .credentials
             .kubernetes(self.cluster)
             .await
-            .map_err(Blocked::check)?;
+            .map_err(Obstacle::preflight)?;
         DirectReader::new(client)
             .select(None, NodeSummary::of)
             .await
-            .map_err(Blocked::check)
+            .map_err(Obstacle::preflight)
     }
 
     /// An API server that Ichor does not manage would end up older than the kubelets.
-    fn check_control_planes(&self, nodes: &[NodeSummary]) -> Result<(), Blocked> {
+    fn check_control_planes(&self, nodes: &[NodeSummary]) -> Result<(), Obstacle> {
         let unmanaged = nodes.iter().find(|node| {
             node.is_control_plane
                 && self
@@ -177,7 +177,7 @@ impl Upgrade<'_> {
                     .all(|m| m.identity().node_name.as_ref() != Some(&node.name))
         });
         unmanaged.map_or(Ok(()), |node| {
-            Err(Blocked::check(format!(
+            Err(Obstacle::preflight(format!(
                 "the control plane Node {} has no approved TalosMachine, so it would not be upgraded. Approve its machine, or delete the Node if the machine is gone",
                 printable(&node.name)
             )))
@@ -189,18 +189,22 @@ impl Upgrade<'_> {
         &self,
         control_plane: &TalosMachine,
         from: &Version,
-    ) -> Result<(), Blocked> {
+    ) -> Result<(), Obstacle> {
         let (_, talos) = connect(self.ctx, self.cluster, control_plane).await?;
         let admin = Admin::connect(self.ctx, self.cluster, &talos)
             .await
-            .map_err(Blocked::check)?;
+            .map_err(Obstacle::preflight)?;
         for resource in removed::resources(from, &self.version) {
-            if admin.has_objects(resource).await.map_err(Blocked::check)? {
+            if admin
+                .has_objects(resource)
+                .await
+                .map_err(Obstacle::preflight)?
+            {
                 let message = format!(
                     "Kubernetes {} cannot read the cluster's {resource}, so they must be deleted first",
                     self.version
                 );
-                return Err(Blocked::new(RemovedFeatureInUse, message));
+                return Err(Obstacle::new(RemovedFeatureInUse, message));
             }
         }
         Ok(())

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use ichor_api::common::find_condition;
-use ichor_api::conditions::{PROGRESSING, RolloutReason, UpgradeReason as Reason};
+use ichor_api::conditions::{PROGRESSING, UpgradeReason as Reason};
 use ichor_api::migration::HOLD_CAUSE;
 use ichor_api::operation::OperationPhase;
 use ichor_api::pin::without_pins;
+use ichor_api::reason::Reason as Cause;
 use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome, UpgradeRequest, UpgradeStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_rollout::stored::is_slow_start;
@@ -21,7 +22,6 @@ use super::UpgradeCheck;
 use crate::runtime::time;
 use crate::runtime::time::elapsed;
 use crate::upgrade;
-use ichor_api::reason::needs_action;
 use ichor_rules::membership::may_be_member;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
@@ -321,7 +321,7 @@ impl Facts<'_> {
                 .collect::<Vec<_>>()
                 .join(" and ");
             return Some((
-                Reason::parse(&hold.reason).unwrap_or(Reason::UpgradeCanceled),
+                Reason::of(hold.reason).unwrap_or(Reason::UpgradeCanceled),
                 format!(
                     "automatic upgrades are held until the {held} target changes, because {}",
                     hold.message
@@ -336,7 +336,7 @@ impl Facts<'_> {
         // This fact can be outdated just after a reboot, and staging more would never fix it.
         status.due = matches!(
             first.reason,
-            Reason::ConfigurationStaged | Reason::UpgradeWaiting
+            Cause::ConfigurationStaged | Cause::UpgradeWaiting
         );
         let more = if others.is_empty() {
             String::new()
@@ -347,7 +347,7 @@ impl Facts<'_> {
             )
         };
         Some((
-            first.reason,
+            Reason::of(first.reason).unwrap_or(Reason::UpgradeStalled),
             format!("the upgrade is blocked{more}: {first}"),
         ))
     }
@@ -431,28 +431,23 @@ fn is_active(operation: &TalosOperation, status: &UpgradeStatus) -> bool {
 }
 
 fn progress(operation: &TalosOperation, machines: &[TalosMachine]) -> (Reason, String) {
-    let needs_action = |reason: &str, age| {
-        needs_action(reason, age) && !is_slow_start(reason, machines.iter(), elapsed)
+    let needs_action = |reason: Cause, since: Option<&Time>| {
+        reason.needs_action(since.map(elapsed).unwrap_or_default())
+            && !is_slow_start(reason, machines.iter(), elapsed)
     };
     let status = operation.status.as_ref();
     let progressing = status.and_then(|s| find_condition(&s.conditions, PROGRESSING));
-    let cause = progressing.and_then(|c| ichor_api::reason::Reason::parse(&c.reason));
-    let needs_person =
-        progressing.is_some_and(|c| needs_action(&c.reason, elapsed(&c.last_transition_time)));
+    let cause = progressing.map(|c| c.reason).unwrap_or_default();
+    let needs_person = needs_action(cause, progressing.map(|c| &c.last_transition_time));
     let obstacle = operation
         .current_obstacle()
-        .filter(|o| needs_action(&o.reason, elapsed(&o.since)));
+        .filter(|o| needs_action(o.reason, o.since.as_ref()));
     let reason = match operation.phase() {
         _ if operation.is_being_deleted() => Reason::Upgrading,
-        _ if cause == Some(Reason::IchorUpgraded.into()) => Reason::IchorUpgraded,
+        _ if cause == Cause::IchorUpgraded => Reason::IchorUpgraded,
         _ if obstacle.is_some() => Reason::UpgradeStalled,
-        _ if cause == Some(Reason::ObserveMode.into()) => Reason::ObserveMode,
-        _ if [RolloutReason::WindowClosed, RolloutReason::RolloutPaused]
-            .map(|r| Some(r.into()))
-            .contains(&cause) =>
-        {
-            Reason::UpgradeWaiting
-        }
+        _ if cause == Cause::ObserveMode => Reason::ObserveMode,
+        _ if matches!(cause, Cause::WindowClosed | Cause::RolloutPaused) => Reason::UpgradeWaiting,
         OperationPhase::Paused | OperationPhase::Failed => Reason::UpgradeStalled,
         _ if needs_person => Reason::UpgradeStalled,
         _ => Reason::Upgrading,

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use ichor_api::reason::{Reason, needs_action};
+use ichor_api::reason::Reason;
 
 use crate::repository;
 
@@ -31,10 +31,9 @@ fn documented(source: &str) -> Vec<(&str, String)> {
 }
 
 fn when_action_is_needed(name: &str) -> String {
-    let bound = Reason::parse(name)
-        .expect("every reason has a class")
-        .bound();
-    let is_due = |age| needs_action(name, age) || bound == Some(age);
+    let reason = Reason::named(name);
+    assert!(!matches!(reason, Reason::Other(_)), "{name} has no class");
+    let is_due = |age| reason.needs_action(age) || reason.bound() == Some(age);
     match (0..=24 * 60).find(|minutes| is_due(Duration::from_mins(*minutes))) {
         None => "No".to_owned(),
         Some(0) => "Yes".to_owned(),

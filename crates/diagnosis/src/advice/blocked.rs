@@ -24,7 +24,7 @@ impl Advisor<'_> {
         let Some(condition) = machine.condition(REMOVAL) else {
             return self.doctor("If the removal does not start within a minute, check the agent:");
         };
-        match Reason::parse(&condition.reason) {
+        match Reason::of(condition.reason) {
             Some(reason) => self.blocked(reason, machine),
             None if machine.is_past_return() => {
                 Advice::note("The removal continues automatically and can no longer be canceled.")

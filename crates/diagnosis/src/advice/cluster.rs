@@ -10,7 +10,6 @@ use ichor_text::shell::Command;
 use serde_json::json;
 
 use super::{AUTOMATIC, Advice, Advisor, pending, talosctl, wipe};
-use crate::findings::MISSING;
 
 /// Whether the cluster is Ready, which shows that its machines accept its talosconfig.
 pub fn is_ready(cluster: &TalosCluster) -> bool {
@@ -59,17 +58,17 @@ pub fn store_talosconfig(namespace: &str, secret: &str, file: &str, flags: &str)
 }
 
 impl Advisor<'_> {
-    pub(super) fn cluster(&self, reason: &str) -> Advice {
+    pub(super) fn cluster(&self, reason: ichor_api::reason::Reason) -> Advice {
         let role = MachineRole::ControlPlane;
-        match ClusterReason::parse(reason) {
+        match ClusterReason::of(reason) {
             Some(reason) => self.unhealthy_cluster(reason),
-            None if let Some(reason) = UpgradeReason::parse(reason) => self.upgrade(reason),
-            None if reason == ichor_api::reason::Reason::OverrideReverted.as_str() => self.run(
+            None if let Some(reason) = UpgradeReason::of(reason) => self.upgrade(reason),
+            None if reason == ichor_api::reason::Reason::OverrideReverted => self.run(
                 "Merge the pull request, or pause the sync and repeat the override. To see the pull request and the pause command:",
                 Command::new("kubectl ichor override list"),
             ),
-            None if reason == MISSING => self.add(role),
-            None if TransitioningReason::parse(reason).is_none() => Advice::note(AUTOMATIC),
+            None if reason == ichor_api::reason::Reason::ControlPlaneMissing => self.add(role),
+            None if TransitioningReason::of(reason).is_none() => Advice::note(AUTOMATIC),
             None if pending(role, self.group).is_some() => self.add(role),
             None if let Some(choices) = self.surplus() => choices,
             None => Advice::note(

@@ -57,7 +57,7 @@ pub fn defrag_command(addresses: &[&str]) -> Command {
 
 pub(super) fn has_left_etcd(machine: &TalosMachine) -> bool {
     let joined = machine.condition(JOINED);
-    joined.is_some_and(|c| NotJoinedReason::parse(&c.reason) == Some(NotJoinedReason::MemberGone))
+    joined.is_some_and(|c| NotJoinedReason::of(c.reason) == Some(NotJoinedReason::MemberGone))
 }
 
 impl Advisor<'_> {
@@ -143,7 +143,7 @@ impl Advisor<'_> {
     /// Whether etcd has no leader and cannot elect one, so that no member can leave.
     pub(super) fn lacks_quorum(&self) -> bool {
         let healthy = self.group.cluster.and_then(|c| c.condition(HEALTHY));
-        let lost = healthy.is_some_and(|c| c.reason == ClusterReason::QuorumLost.as_str());
+        let lost = healthy.is_some_and(|c| c.reason == ClusterReason::QuorumLost);
         self.group.etcd().is_some_and(|etcd| {
             let silent = i32::try_from(silent(self.group).len()).unwrap_or(i32::MAX);
             etcd.voters > 0 && etcd.leader.is_none() && (lost || silent > (etcd.voters - 1) / 2)

@@ -195,7 +195,7 @@ Some(Ready::IdentityMismatch) => self.run(
         }
         if machine
             .condition(JOINING)
-            .is_some_and(|c| c.reason == ichor_api::conditions::JoiningReason::NameTaken.as_str())
+            .is_some_and(|c| c.reason == ichor_api::conditions::JoiningReason::NameTaken)
         {
             let text =
                 "If that etcd member has a TalosMachine, remove the machine. To see the members:";
@@ -204,7 +204,7 @@ Some(Ready::IdentityMismatch) => self.run(
                 .or(self.remove_unknown_member());
         }
         if let Some(joining) = machine.condition(JOINING)
-            && joining.reason != ichor_api::conditions::JoiningReason::FingerprintChanged.as_str()
+            && joining.reason != ichor_api::conditions::JoiningReason::FingerprintChanged
         {
             return Advice::note(format!("Join status of {name}: {}.", joining.message));
         }
@@ -297,20 +297,28 @@ Some(Ready::IdentityMismatch) => self.run(
         )
     }
 
-    pub(super) fn configuration(&self, machine: &TalosMachine, reason: &str) -> Advice {
+    pub(super) fn configuration(
+        &self,
+        machine: &TalosMachine,
+        reason: ichor_api::reason::Reason,
+    ) -> Advice {
         let mut advice = self.reported_configuration(machine, reason);
-        if reason == ConfigurationReason::Refused.as_str() {
+        if reason == ConfigurationReason::Refused {
             advice.steps.splice(0..0, further_refusals(machine));
         }
         advice
     }
 
-    fn reported_configuration(&self, machine: &TalosMachine, reason: &str) -> Advice {
+    fn reported_configuration(
+        &self,
+        machine: &TalosMachine,
+        reason: ichor_api::reason::Reason,
+    ) -> Advice {
         // An upgrade that is not running may itself be waiting for the reboot.
         let is_upgrading = self.group.operations.iter().any(|operation| {
             operation.upgrade_request().is_some() && operation.phase() == OperationPhase::Running
         });
-        match ConfigurationReason::parse(reason) {
+        match ConfigurationReason::of(reason) {
             Some(ConfigurationReason::RebootPending)
                 if let Some(risk) = self.group.staged_damage(machine, &self.group.machines) =>
             {
@@ -403,8 +411,7 @@ Some(ConfigurationReason::Waiting) => {
         let is_reverted = |patch: &&TalosConfigPatch| {
             let mut machines = patch.status.iter().flat_map(|status| &status.machines);
             patch.metadata.namespace == machine.metadata.namespace
-                && machines
-                    .any(|m| m.name == name && m.reason == ConfigurationReason::Reverted.as_str())
+                && machines.any(|m| m.name == name && m.reason == ConfigurationReason::Reverted)
         };
         let reverted: Vec<_> = patches
             .iter()

@@ -33,10 +33,10 @@ impl Advisor<'_> {
                 name,
             );
         }
-        if let Some(gate) = RolloutReason::parse(&matter.on.reason) {
+        if let Some(gate) = RolloutReason::of(matter.on.reason) {
             return self.gate(gate, operation);
         }
-        let reason = Reason::parse(&matter.on.reason);
+        let reason = Reason::of(matter.on.reason);
         if reason == Some(Reason::ReadsTooSlow) && operation.phase() == OperationPhase::Paused {
             return self.run(
                 "An API responded slowly, so the request was not sent. To retry:",
@@ -51,9 +51,7 @@ impl Advisor<'_> {
         let control_planes = self.group.control_planes();
         let protected = match reason {
             Some(Reason::LastWorker) => Some("last worker"),
-            _ if matter.on.reason == Cause::DowntimeNotAllowed.as_str() => {
-                Some("only control plane")
-            }
+            _ if matter.on.reason == Cause::DowntimeNotAllowed => Some("only control plane"),
             Some(Reason::EtcdUnhealthy) if control_planes.count() == 1 => {
                 Some("only control plane")
             }
@@ -82,9 +80,7 @@ impl Advisor<'_> {
             return self.cancel_operation(&text, name);
         }
         let is_stopped = matter.needs_action(self.group);
-        let remedy = Cause::parse(&matter.on.reason)
-            .and_then(Cause::remedy)
-            .filter(|_| is_stopped);
+        let remedy = matter.on.reason.remedy().filter(|_| is_stopped);
         let awaits_services = |m: &&&ichor_api::TalosMachine| {
             name_of(&m.metadata) == machine
                 && m.status.as_ref().is_some_and(|s| s.boot_wait.is_some())
@@ -159,7 +155,7 @@ impl Advisor<'_> {
                     Some(_)
                         if can_skip
                             && machine.is_some_and(|m| m.found_at().is_none())
-                            && Cause::parse(&matter.on.reason) != Some(Cause::IdentityMismatch) =>
+                            && matter.on.reason != Cause::IdentityMismatch =>
                     {
                         skip()
                     }
@@ -169,7 +165,7 @@ impl Advisor<'_> {
             }
             Remedy::RepairPeer => broken_peer().map(|peer| self.unready(peer)),
             Remedy::RepairCluster => Some(self.blocked(
-                Reason::parse(&matter.on.reason)?,
+                Reason::of(matter.on.reason)?,
                 machine.or_else(|| machines().next())?,
             )),
             Remedy::UnblockDrain
@@ -262,7 +258,7 @@ impl Advisor<'_> {
     /// Advice for a machine that has installed an image, and has not booted it.
     pub(super) fn boot_image(&self, machine: &str) -> Advice {
         let hold = self.group.cluster.and_then(|c| c.upgrade_hold());
-        if hold.is_some_and(|hold| hold.reason == Cause::RolledBack.as_str()) {
+        if hold.is_some_and(|hold| hold.reason == Cause::RolledBack) {
             let is_complete = |m: &&TalosMachine| {
                 m.pending_installation().is_some_and(|own| {
                     own.state == ichor_api::installation::InstallationState::Installed

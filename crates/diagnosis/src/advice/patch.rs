@@ -15,7 +15,7 @@ use crate::objects::name_of;
 pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> Option<Advice> {
     let (current, machines) = (readiness(patch), machines(patch));
     let name = name_of(&patch.metadata);
-    let parsed = current.and_then(|ready| PatchReason::parse(&ready.reason));
+    let parsed = current.and_then(|ready| PatchReason::of(ready.reason));
     let edit = Command::new("kubectl ichor config update-patch").arg(name);
     let about_data = |machine: &TalosMachine| {
         let mut held = machine.held_changes().iter();

@@ -62,11 +62,11 @@ impl Advisor<'_> {
 
     pub(super) fn restored(&self) -> Advice {
         let status = self.group.cluster.and_then(|c| c.status.as_ref());
-        let reason = |kind| Some(find_condition(&status?.conditions, kind)?.reason.as_str());
-        let hold = reason(RESTORED).and_then(RestoredReason::parse);
+        let reason = |kind| Some(find_condition(&status?.conditions, kind)?.reason);
+        let hold = reason(RESTORED).and_then(RestoredReason::of);
         // Resuming would only skip the check for a restore: no work can run without credentials.
         if hold == Some(RestoredReason::ControlPlanesUnreachable)
-            && reason(READY) == Some(ClusterReason::CredentialsInvalid.as_str())
+            && reason(READY) == Some(ClusterReason::CredentialsInvalid.into())
         {
             return self.credentials();
         }

@@ -12,7 +12,6 @@ use serde_json::json;
 
 use super::{AUTOMATIC, Advice, Advisor, ichor, is_from_git};
 use crate::objects::{self, name_of};
-use crate::operation::CANCELED;
 
 impl Advisor<'_> {
     pub(super) fn gate(&self, reason: Reason, operation: &TalosOperation) -> Advice {
@@ -21,7 +20,7 @@ impl Advisor<'_> {
             Reason::RolloutPaused
                 if operation.is_automatic() && !objects::is_paused_by_user(operation) =>
             {
-                self.stopped_rollouts(reason.as_str())
+                self.stopped_rollouts(reason.into())
             }
             Reason::RolloutPaused => self.run("To resume the rollout:", ichor("resume", name)),
             Reason::WindowClosed => super::start(name, &self.here),
@@ -48,8 +47,12 @@ impl Advisor<'_> {
     }
 
     /// Advice for a configuration change that waits at a gate.
-    pub(super) fn configuration_gate(&self, machine: &TalosMachine, reason: &str) -> Advice {
-        match Reason::parse(reason) {
+    pub(super) fn configuration_gate(
+        &self,
+        machine: &TalosMachine,
+        reason: ichor_api::reason::Reason,
+    ) -> Advice {
+        match Reason::of(reason) {
             Some(reason @ (Reason::HealthCheckFailed | Reason::HealthCheckForbidden)) => {
                 self.health_check(reason)
             }
@@ -232,8 +235,8 @@ impl Advisor<'_> {
             .then(|| super::inspect(machine))
     }
 
-    pub(super) fn stopped_rollouts(&self, reason: &str) -> Advice {
-        if reason == CANCELED {
+    pub(super) fn stopped_rollouts(&self, reason: ichor_api::reason::Reason) -> Advice {
+        if reason == ichor_api::reason::Reason::RolloutCanceled {
             return self.run(
                 "To see which machines had finished:",
                 Command::new("kubectl ichor history"),

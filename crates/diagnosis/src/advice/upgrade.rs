@@ -41,7 +41,9 @@ impl Advisor<'_> {
 
     pub(super) fn upgrade(&self, reason: Reason) -> Advice {
         let text = match reason {
-            _ if !reason.needs_action() => return Advice::note(AUTOMATIC),
+            _ if !ichor_api::reason::Reason::from(reason).is_obstacle() => {
+                return Advice::note(AUTOMATIC);
+            }
             Reason::MachineSkipped if let Some(pin) = self.pin_skipped() => {
                 return self.resume_upgrades(REPAIR).or([pin]);
             }

@@ -9,7 +9,7 @@ use crate::{Finding, Subject};
 
 impl Advisor<'_> {
     pub(super) fn wait(&self, matter: &Finding<'_>) -> Option<Advice> {
-        let reason = Reason::parse(&matter.on.reason)?;
+        let reason = matter.on.reason;
         if reason == Reason::NoProgress {
             return Some(self.doctor("Fix the cause that the waiting work reports. If operations wait for each other, delete one of them. To check the agent:"));
         }

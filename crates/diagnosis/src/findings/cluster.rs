@@ -4,19 +4,17 @@ use std::time::Duration;
 
 use ichor_api::cluster::OverrideRecord;
 use ichor_api::conditions::{
-    BACKED_UP, BackupReason, BlockedReason as Reason, CONFIG_APPLIED, ClusterReason,
-    ConfigurationReason, HEALTHY, JOINING, READY, RESTORED, TRANSITIONING,
+    BACKED_UP, BackupReason, CONFIG_APPLIED, ClusterReason, ConfigurationReason, HEALTHY, JOINING,
+    READY, RESTORED, TRANSITIONING,
 };
 use ichor_api::migration::HOLD_CAUSE;
 use ichor_api::overrides::{OverrideState, REVERT_NEEDS_ACTION_FOR};
+use ichor_api::reason::Reason;
 use ichor_api::{Condition, ConditionStatus, TalosCluster};
 use ichor_rules::deletion::list;
 
 use crate::age::Clock;
 use crate::{Finding, Group, Subject};
-
-/// The reason for missing control planes. The plugin detects this, not the agent.
-pub const MISSING: &str = "ControlPlaneMissing";
 
 /// How long a user may take between adding one control plane and removing or adding the next.
 const BETWEEN_STEPS: Duration = Duration::from_mins(10);
@@ -48,7 +46,7 @@ pub fn agent<'a>(group: &Group<'a>, clock: Clock) -> Option<Finding<'a>> {
     let message = format!(
         "the agent has not updated the cluster's status{lasting}, so this report may be stale"
     );
-    Some(Subject::Agent.finding(group.name, "AgentNotReporting", message))
+    Some(Subject::Agent.finding(group.name, Reason::AgentNotReporting, message))
 }
 
 /// Reports too few control planes (but at least one), as after a dead one was removed.
@@ -59,18 +57,15 @@ fn missing(group: &Group<'_>) -> Option<Finding<'static>> {
     let message = format!("the cluster has only {there} of its {declared} declared control planes");
     (1..declared)
         .contains(&there)
-        .then(|| Subject::Cluster.finding(group.name, MISSING, message))
+        .then(|| Subject::Cluster.finding(group.name, Reason::ControlPlaneMissing, message))
 }
 
 /// Warnings for a prompt, about the state of a cluster that can block the work to be confirmed.
 pub fn obstacles(cluster: &TalosCluster, clock: Clock) -> Vec<String> {
     use ClusterReason::{AbandonedRemoval, NoMachines, NotWipedSeenAgain};
-    let blocks = |matter: &Finding<'_>| match ClusterReason::parse(&matter.on.reason) {
+    let blocks = |matter: &Finding<'_>| match ClusterReason::of(matter.on.reason) {
         Some(reason) => !matches!(reason, AbandonedRemoval | NoMachines | NotWipedSeenAgain),
-        None => matches!(
-            Reason::parse(&matter.on.reason),
-            Some(Reason::Restored | Reason::ObserveMode)
-        ),
+        None => matches!(matter.on.reason, Reason::Restored | Reason::ObserveMode),
     };
     let groups = crate::group([cluster], [], None);
     let found = groups.iter().flat_map(|group| {
@@ -89,7 +84,7 @@ fn is_transition_moving(transition: &Condition, group: &Group<'_>) -> bool {
         .any(|m| m.is_control_plane() && (m.is_being_deleted() || m.condition(JOINING).is_some()));
     let blocks_patch = machines().any(|m| {
         let applied = m.condition(CONFIG_APPLIED);
-        applied.is_some_and(|c| c.reason == ConfigurationReason::Waiting.as_str())
+        applied.is_some_and(|c| c.reason == ConfigurationReason::Waiting)
     });
     is_changing
         || (!blocks_patch && group.age(Some(&transition.last_transition_time)) < BETWEEN_STEPS)
@@ -107,8 +102,8 @@ pub(super) fn clusters_own<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         if let Some(condition) = cluster.condition(type_)
             && condition.status == ConditionStatus::False
             // The teardown is reported separately.
-            && condition.reason != ClusterReason::TearingDown.as_str()
-            && !super::expected::of_cluster(&condition.reason, group)
+            && condition.reason != ClusterReason::TearingDown
+            && !super::expected::of_cluster(condition.reason, group)
             && found.iter().all(|other| other.on.message != condition.message)
         {
             found.push(report(condition));
@@ -125,14 +120,14 @@ pub(super) fn clusters_own<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
             && group.age(record.reverted_at.as_ref()) < REVERT_NEEDS_ACTION_FOR
     };
     found.extend(status.overrides.iter().filter(is_reverted).map(|record| {
-        let reason = ichor_api::reason::Reason::OverrideReverted;
+        let reason = Reason::OverrideReverted;
         let finding = Subject::Cluster.finding(group.name, reason, reverted_override(record));
         finding.since(&record.reverted_at)
     }));
     found.extend(super::mode::activity(group));
     found.extend(backup_problem(cluster).map(report));
     if let Some(teardown) = &status.teardown {
-        let finding = Subject::Cluster.finding(group.name, "Teardown", &teardown.message);
+        let finding = Subject::Cluster.finding(group.name, Reason::Teardown, &teardown.message);
         found.push(finding.since(&teardown.since).moving(true));
     }
     found
@@ -150,7 +145,7 @@ pub fn reverted_override(record: &OverrideRecord) -> String {
 pub fn backup_problem(cluster: &TalosCluster) -> Option<&Condition> {
     cluster.spec.backup.as_ref()?;
     let condition = cluster.condition(BACKED_UP)?;
-    let reason = BackupReason::parse(&condition.reason);
+    let reason = BackupReason::of(condition.reason);
     (!matches!(
         reason,
         Some(BackupReason::Verified | BackupReason::NoBackup)

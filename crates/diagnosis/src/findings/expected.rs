@@ -20,13 +20,13 @@ pub(crate) fn of_machine(finding: &Finding<'_>, group: &Group<'_>) -> bool {
     let (Subject::Machine(machine) | Subject::ControlPlane(machine)) = finding.subject else {
         return false;
     };
-    let is_restarting = recent(machine, CONFIG_APPLIED, group)
-        .is_some_and(|c| c.reason == Reason::Sending.as_str());
+    let is_restarting =
+        recent(machine, CONFIG_APPLIED, group).is_some_and(|c| c.reason == Reason::Sending);
     let age = group.age(finding.on.since.as_ref());
-    match Reason::parse(&finding.on.reason) {
-        Some(Reason::Deleting) => age < RESPONSE,
-        Some(Reason::StaticPodNotReady) => age < STARTUP && is_restarting,
-        Some(Reason::NodeNotReady) => age < STARTUP && (is_restarting || is_new(machine, group)),
+    match finding.on.reason {
+        Reason::Deleting => age < RESPONSE,
+        Reason::StaticPodNotReady => age < STARTUP && is_restarting,
+        Reason::NodeNotReady => age < STARTUP && (is_restarting || is_new(machine, group)),
         _ => false,
     }
 }
@@ -42,10 +42,10 @@ fn recent<'m>(machine: &'m TalosMachine, type_: &str, group: &Group<'_>) -> Opti
 }
 
 /// Whether a condition of the cluster has `reason` only because work is in progress.
-pub(super) fn of_cluster(reason: &str, group: &Group<'_>) -> bool {
-    match Reason::parse(reason) {
-        Some(Reason::EtcdUnhealthy) => is_planned_outage(group),
-        Some(Reason::MachineUnknown) => super::upgrade_plan(group).blockers.is_empty(),
+pub(super) fn of_cluster(reason: Reason, group: &Group<'_>) -> bool {
+    match reason {
+        Reason::EtcdUnhealthy => is_planned_outage(group),
+        Reason::MachineUnknown => super::upgrade_plan(group).blockers.is_empty(),
         _ => false,
     }
 }

@@ -21,7 +21,7 @@ const RESTART: Duration = Duration::from_mins(15);
 pub fn since<'m>(machine: &'m TalosMachine, removal: &'m Condition) -> &'m Time {
     let status = machine.removal();
     let mut steps = status.iter().flat_map(|status| &status.steps);
-    let step = steps.find(|step| step.name == removal.reason);
+    let step = steps.find(|step| step.name == removal.reason.as_str());
     step.map_or(&removal.last_transition_time, |step| &step.started_at)
 }
 
@@ -47,7 +47,7 @@ pub fn awaiting_power_on<'a>(machine: &'a TalosMachine, group: &Group<'_>) -> Op
     let last = removals
         .filter(|r| r.machine == name)
         .max_by_key(|r| r.finished_at.0)?;
-    let reason = MachineReadyReason::parse(&machine.condition(READY)?.reason)?;
+    let reason = MachineReadyReason::of(machine.condition(READY)?.reason)?;
     let is_unseen = matches!(
         reason,
         MachineReadyReason::NotApproved | MachineReadyReason::NodeUnreachable
@@ -90,7 +90,7 @@ pub fn control_plane(machine: &TalosMachine) -> Option<Finding<'_>> {
 /// Reports a machine whose TalosConfigPatches are not fully applied.
 pub fn configuration(machine: &TalosMachine) -> Option<Finding<'_>> {
     let condition = machine.condition(CONFIG_APPLIED)?;
-    let reason = ConfigurationReason::parse(&condition.reason)?;
+    let reason = ConfigurationReason::of(condition.reason)?;
     let moving = matches!(
         reason,
         ConfigurationReason::Waiting | ConfigurationReason::Sending
@@ -102,14 +102,14 @@ pub fn configuration(machine: &TalosMachine) -> Option<Finding<'_>> {
 /// A refused change of an unhealthy machine, which may need that change in order to recover.
 pub(crate) fn refused_repair(machine: &TalosMachine) -> Option<Finding<'_>> {
     ichor_machine_config::repair::fault(machine)?;
-    configuration(machine).filter(|found| found.on.reason == ConfigurationReason::Refused.as_str())
+    configuration(machine).filter(|found| found.on.reason == ConfigurationReason::Refused)
 }
 
 /// A configuration change that waits at a gate, under the reason of that gate.
 pub(crate) fn gated_configuration(machine: &TalosMachine) -> Option<Finding<'_>> {
     let obstacle = machine.configuration_obstacle()?;
     let Finding { on, subject } = configuration(machine)?;
-    let finding = subject.finding(&on.name, &obstacle.reason, &obstacle.message);
+    let finding = subject.finding(&on.name, obstacle.reason, &obstacle.message);
     Some(finding.since(&obstacle.since))
 }
 
@@ -140,7 +140,7 @@ pub fn unreported_by<'a>(
     machine: &'a TalosMachine,
     group: &Group<'_>,
 ) -> Option<Finding<'a>> {
-    match Reason::parse(&step.on.reason)? {
+    match step.on.reason {
         // The step itself names the pods, which take a moment after every reboot.
         Reason::AwaitingDaemonSets => damage(machine)
             .filter(|loss| group.age(loss.on.since.as_ref()) >= Duration::from_mins(1)),
@@ -155,11 +155,11 @@ pub fn unreported_by<'a>(
 /// Reports a machine that is not healthy. For an unapproved machine, that is not a problem.
 pub fn unready(machine: &TalosMachine) -> Option<Finding<'_>> {
     let ready = machine.condition(READY)?;
-    let is_healthy = ready.reason == MachineReadyReason::Healthy.as_str();
+    let is_healthy = ready.reason == MachineReadyReason::Healthy;
     let name = name_of(&machine.metadata);
     let mut finding = Subject::Machine(machine).reporting(name, ready);
     if is_off(machine) {
-        finding.on.reason = Reason::PoweredOff.to_string();
+        finding.on.reason = Reason::PoweredOff;
         finding.on.message = format!("{name} is unreachable, and has the annotation may-be-off");
     }
     (!is_healthy).then_some(finding)

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{ConfigurationReason, PatchReason, READY};
 use ichor_api::config_patch::{PatchState, PatchedMachine};
-use ichor_api::{Condition, TalosConfigPatch, TalosMachine, reason};
+use ichor_api::{Condition, TalosConfigPatch, TalosMachine};
 
 use crate::objects::{name_of, namespace_of};
 use crate::{Finding, Group, Subject};
@@ -30,7 +30,7 @@ pub fn machines(patch: &TalosConfigPatch) -> &[PatchedMachine] {
 
 /// The condition that makes a patch a finding. No other patch affects the diagnosis.
 pub fn problem(patch: &TalosConfigPatch) -> Option<&Condition> {
-    readiness(patch).filter(|ready| ready.reason == PatchReason::Unusable.as_str())
+    readiness(patch).filter(|ready| ready.reason == PatchReason::Unusable)
 }
 
 pub(super) fn unusable<'a>(patch: &'a TalosConfigPatch, group: &Group<'_>) -> Option<Finding<'a>> {
@@ -38,18 +38,13 @@ pub(super) fn unusable<'a>(patch: &'a TalosConfigPatch, group: &Group<'_>) -> Op
     let belongs = namespace_of(&patch.metadata) == group.namespace
         && patch.spec.cluster_ref.name == group.name;
     let message = format!("TalosConfigPatch {name} is not applied: {}", ready.message);
-    belongs.then(|| Subject::Patch(patch).finding(name, &ready.reason, message))
+    belongs.then(|| Subject::Patch(patch).finding(name, ready.reason, message))
 }
 
 /// Whether a pause or a closed window holds the machine's patches.
 pub fn awaits_schedule(machine: &TalosMachine) -> bool {
-    let reason = machine
-        .configuration_obstacle()
-        .and_then(|own| reason::Reason::parse(&own.reason));
-    matches!(
-        reason,
-        Some(reason::Reason::WindowClosed | reason::Reason::RolloutPaused)
-    )
+    let gate = machine.configuration_obstacle();
+    gate.is_some_and(ichor_api::obstacle::Obstacle::is_schedule)
 }
 
 /// Whether the machine's record has an unfinished removal of a setting, which may be on trial or
@@ -75,7 +70,7 @@ pub fn pending<'a>(
         let is_unsent = |m: &PatchedMachine| {
             m.name == name_of(&machine.metadata)
                 && m.state == PatchState::Pending
-                && m.reason != ConfigurationReason::RebootPending.as_str()
+                && m.reason != ConfigurationReason::RebootPending
         };
         let edited = own().filter(|patch| {
             (readiness(patch).is_none()

@@ -1,5 +1,7 @@
 //! Findings about upgrades that no operation reports.
 
+use std::time::Duration;
+
 use ichor_api::conditions::UpgradeReason as Reason;
 use ichor_api::installation::InstallReason;
 use ichor_upgrade::running;
@@ -13,11 +15,11 @@ use crate::{Finding, Group, Subject};
 pub fn pending<'a>(group: &Group<'a>) -> Option<Finding<'a>> {
     let condition = group.cluster?.up_to_date()?;
     let operation = &group.cluster?.upgrade_status()?.operation;
-    let reason = Reason::parse(&condition.reason);
+    let reason = Reason::of(condition.reason);
     if matches!(
         reason,
         Some(Reason::VersionsMatch | Reason::Restored | Reason::IchorUpgraded)
-    ) || super::expected::of_cluster(&condition.reason, group)
+    ) || super::expected::of_cluster(condition.reason, group)
         || group
             .operations
             .iter()
@@ -26,7 +28,7 @@ pub fn pending<'a>(group: &Group<'a>) -> Option<Finding<'a>> {
         return None;
     }
     let finding = Subject::Cluster.reporting(group.name, condition);
-    Some(finding.moving(reason.is_some_and(|reason| !reason.needs_action())))
+    Some(finding.moving(!condition.reason.needs_action(Duration::MAX)))
 }
 
 /// Machines that were left with an installed image, which any reboot activates.

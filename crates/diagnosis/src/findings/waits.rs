@@ -13,7 +13,7 @@ const IDLE: Duration = Duration::from_mins(20);
 
 fn is_queued(finding: &Finding<'_>) -> bool {
     // `Waiting` also stands for a gate or a closed window, which the obstacle then names.
-    Reason::parse(&finding.on.reason).is_some_and(Reason::is_queued)
+    finding.on.reason.is_queued()
         && !matches!(finding.subject, Subject::Configuration(m) if m.configuration_obstacle().is_some())
 }
 
@@ -37,13 +37,8 @@ pub(crate) fn ahead<'a>(finding: &Finding<'_>, group: &Group<'a>) -> Option<Find
 pub(super) fn no_progress<'a>(found: &[Finding<'_>], group: &Group<'a>) -> Option<Finding<'a>> {
     let is_at_rest = |finding: &&Finding<'_>| {
         matches!(
-            Reason::parse(&finding.on.reason),
-            Some(
-                Reason::RolloutCanceled
-                    | Reason::Failed
-                    | Reason::PoweredOff
-                    | Reason::RebootPending
-            )
+            finding.on.reason,
+            Reason::RolloutCanceled | Reason::Failed | Reason::PoweredOff | Reason::RebootPending
         ) && !finding.needs_action(group)
     };
     let current: Vec<_> = found

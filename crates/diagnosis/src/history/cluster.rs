@@ -2,10 +2,11 @@
 
 use ichor_api::conditions::{RESTORED, RestoredReason};
 use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::overrides::OverrideState;
 use ichor_text::abridged;
 
-use super::{Log, Present, brief_cause, operations};
+use super::{Log, Present, operations};
 
 impl Log<'_, '_> {
     pub(super) fn restore(&mut self) {
@@ -35,7 +36,7 @@ impl Log<'_, '_> {
                 at.clone(),
             )
         });
-        match RestoredReason::parse(&condition.reason) {
+        match RestoredReason::of(condition.reason) {
             _ if is_recorded => {}
             Some(RestoredReason::Acknowledged)
                 if change.cause.is_none() && cluster.discarded_members().is_empty() => {}
@@ -45,7 +46,7 @@ impl Log<'_, '_> {
             // An outage is no change.
             Some(RestoredReason::ControlPlanesUnreachable) => {}
             _ => {
-                let cause = brief_cause(&condition.reason, "");
+                let cause = Obstacle::new(condition.reason, "");
                 self.follow(change, Present::blocked(cause, None));
             }
         }

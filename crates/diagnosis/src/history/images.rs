@@ -3,12 +3,13 @@
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{EXTENSIONS_LOST, IMAGE_CHANGED, ImageReason};
 use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType, TalosHistoryStatus, TalosTarget};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::Component;
 use ichor_rules::availability::is_off;
 use ichor_rules::membership::is_member;
 use ichor_upgrade::{Version, needs_install, running};
 
-use super::{bound, brief_cause};
+use super::bound;
 use crate::Group;
 use crate::objects::name_of;
 
@@ -76,14 +77,14 @@ fn changed(machine: &TalosMachine) -> Option<ChangeRecord> {
         at.clone(),
     );
     change.to.clone_from(&status.talos_version);
-    change.from = match ImageReason::parse(&condition.reason)? {
+    change.from = match ImageReason::of(condition.reason)? {
         ImageReason::VersionChanged => status.previous_talos_version.clone(),
         ImageReason::SchematicChanged => change.to.clone(),
     };
     (change.machines, change.done, change.total) = (vec![name.to_owned()], 1, 1);
     (change.finished_at, change.result) = (Some(at.clone()), Some(ChangeResult::Complete));
     change.cause = machine.condition(EXTENSIONS_LOST).map(|lost| {
-        let mut cause = brief_cause(EXTENSIONS_LOST, name);
+        let mut cause = Obstacle::new(ichor_api::reason::Reason::ExtensionsLost, "").on(name);
         cause.message.clone_from(&lost.message);
         cause
     });

@@ -3,11 +3,12 @@
 use ichor_api::audit::{AuditAction, AuditRecord};
 use ichor_api::conditions::REMOVAL;
 use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::upgrade::{Component, UpgradeOutcome, UpgradeRequest};
 use ichor_api::{TalosClusterStatus, TalosOperation};
 
-use super::{Log, brief_cause, number};
+use super::{Log, number};
 use crate::Group;
 use crate::findings::removal;
 use crate::objects::name_of;
@@ -148,7 +149,7 @@ impl<'g> Log<'_, 'g> {
                 .last()
                 .filter(|_| finished_at.is_some_and(|at| !self.has_lasted(at)));
             change.cause = Some(recent.map_or_else(
-                || brief_cause(result.as_str(), ""),
+                || Obstacle::new(OperationPhase::Failed, ""),
                 |failure| self.cause(failure),
             ));
         }

@@ -27,7 +27,7 @@ impl Pace {
                     && own
                         .cause
                         .as_ref()
-                        .is_none_or(|cause| cause.reason == Reason::DrainFailed.as_str())
+                        .is_none_or(|cause| cause.reason == Reason::DrainFailed)
             });
             let each = smooth.filter_map(|own| {
                 seconds_between(&own.started_at, own.finished_at.as_ref()?.0)

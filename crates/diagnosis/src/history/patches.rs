@@ -6,13 +6,14 @@ use ichor_api::conditions::{ConfigurationReason, PatchReason, TRIAL_UNHEALTHY, T
 use ichor_api::config_patch::{PatchState, PatchedMachine};
 use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
 use ichor_api::machine::EntryState;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_machine_config::{is_from_patch, on_record};
 use ichor_rules::availability::is_off;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::{Log, MORE, Present, bound_names, brief_cause, has_reached, number};
+use super::{Log, MORE, Present, bound_names, has_reached, number};
 use crate::findings::patch::{LISTED, is_removing, machines, readiness};
 use crate::objects::{name_of, namespace_of};
 use crate::{State, Subject, findings};
@@ -32,7 +33,7 @@ pub struct PatchSummary {
     /// The `Ready` condition of this revision.
     ready: Option<(PatchReason, Time)>,
     /// The reason and the name of the first machine that did not accept the patch.
-    refusal: Option<(String, String)>,
+    refusal: Option<(ichor_api::reason::Reason, String)>,
     reached: Vec<String>,
     pending: Vec<String>,
     done: i32,
@@ -77,15 +78,15 @@ impl PatchSummary {
                 .filter(|_| meta.generation == Some(1)),
             ready: readiness(patch).and_then(|own| {
                 Some((
-                    PatchReason::parse(&own.reason)?,
+                    PatchReason::of(own.reason)?,
                     own.last_transition_time.clone(),
                 ))
             }),
-            refusal: refusal.map(|own| (own.reason.clone(), own.name.clone())),
+            refusal: refusal.map(|own| (own.reason, own.name.clone())),
             reached: names(|own| {
                 own.state != PatchState::Pending
                     || matches!(
-                        ConfigurationReason::parse(&own.reason),
+                        ConfigurationReason::of(own.reason),
                         Some(ConfigurationReason::Sending | ConfigurationReason::NotWell)
                     )
             }),
@@ -105,7 +106,7 @@ impl PatchSummary {
 fn failed_trial(machine: &TalosMachine, patch: &str) -> Option<String> {
     let mut entries = on_record(machine).iter();
     entries.find(|entry| entry.state == EntryState::Failed && is_from_patch(entry, patch))?;
-    let cause = match TrialReason::parse(&machine.condition(TRIAL_UNHEALTHY)?.reason)? {
+    let cause = match TrialReason::of(machine.condition(TRIAL_UNHEALTHY)?.reason)? {
         TrialReason::ComponentUnhealthy => "Talos, etcd or a Kubernetes component was unhealthy",
         TrialReason::NameServersFailed => "none of the name servers responded",
         TrialReason::TimeServersFailed => "none of the time servers responded",
@@ -167,7 +168,7 @@ impl<'g> Log<'_, 'g> {
             Some(reason) if !is_rolling_out => {
                 let cause = match &patch.refusal {
                     Some((reason, machine)) => {
-                        let mut cause = brief_cause(reason, machine);
+                        let mut cause = Obstacle::new(*reason, "").on(machine);
                         let failed = self
                             .group
                             .machine(machine)
@@ -175,7 +176,7 @@ impl<'g> Log<'_, 'g> {
                         cause.message = failed.unwrap_or_default();
                         cause
                     }
-                    None => brief_cause(reason.as_str(), ""),
+                    None => Obstacle::new(reason, ""),
                 };
                 Some(Present::blocked(cause, None))
             }

@@ -119,7 +119,10 @@ fn each_edit_of_a_patch_is_one_change_without_its_values() {
             ["PatchDeletion", "Complete"]
         ])
     );
-    assert_eq!(history.changes[1].cause, Some(brief_cause("Refused", "m")));
+    assert_eq!(
+        history.changes[1].cause,
+        Some(Obstacle::new(Reason::Refused, "").on("m"))
+    );
     assert!(!json!(history).to_string().contains("hunter2"));
 }
 
@@ -142,7 +145,7 @@ fn a_restore_is_one_change_until_it_is_acknowledged() {
     assert_eq!(results(&history), json!([["Restore", "Complete"]]));
     assert_eq!(
         history.changes[0].cause,
-        Some(brief_cause("RaftIndexDecreased", ""))
+        Some(Obstacle::new(Reason::RaftIndexDecreased, "").on(""))
     );
 }
 

@@ -56,7 +56,7 @@ impl Reboots {
                 // A machine has a reason only once its turn has come.
                 let due = machines
                     .clone()
-                    .filter(|m| !m.reason.is_empty() && !m.phase.is_over() && m.boot_id.is_none());
+                    .filter(|m| !m.reason.is_unset() && !m.phase.is_over() && m.boot_id.is_none());
                 reboots.overridden.extend(due.map(|m| m.name.clone()));
             }
             if let Some(node) = &operation.spec.node {

@@ -4,6 +4,7 @@ use ichor_api::TalosMachine;
 use ichor_api::conditions::{READY, UpgradeReason};
 use ichor_api::history::{ChangeRecord, ChangeType};
 use ichor_api::installation::InstallationState::Booted;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::Component::Talos;
 use ichor_rules::availability::is_off;
 
@@ -11,7 +12,7 @@ use super::{Facts, Part, Refusal, Return, Returning, Stay, StayCause, Subject, p
 use crate::checks::{check_minor, check_storage, downgrade_command, older_etcd};
 use crate::rollback::{check_boot, destination, is_rolled_back, unbooted, upgrade_of};
 use crate::running::{self, name};
-use crate::{Blocker, Installer, Version};
+use crate::{Installer, Version};
 
 /// Whether the machine runs the image that `change` installed, or may at its next boot.
 pub(super) fn runs(machine: &TalosMachine, change: &ChangeRecord) -> bool {
@@ -317,8 +318,8 @@ impl<'a> Facts<'a> {
             healthy.filter_map(|m| parse(m.installer_facts()?.etcd_storage_version.as_ref()));
         let storage = storage.max();
         let all = || machines.iter().filter_map(|(m, _)| Some((*m, newest(m)?)));
-        let is_known = |blocker: &Blocker| blocker.reason != UpgradeReason::MachineUnknown;
-        let first = |checks: &mut dyn Iterator<Item = Result<(), Blocker>>| {
+        let is_known = |blocker: &Obstacle| blocker.reason != UpgradeReason::MachineUnknown;
+        let first = |checks: &mut dyn Iterator<Item = Result<(), Obstacle>>| {
             let blocker = checks.filter_map(Result::err).find(is_known);
             blocker.map_or(Ok(()), |blocker| Err(Refusal::Blocked(blocker)))
         };

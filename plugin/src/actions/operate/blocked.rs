@@ -8,6 +8,8 @@ use ichor_api::TalosOperation;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::reason::Reason;
+use ichor_rules::Check;
+use ichor_rules::Rule;
 use ichor_rules::Verdict;
 use ichor_text::printable;
 use ichor_text::shell::Command;
@@ -16,7 +18,7 @@ use super::{Operate, is_power_cycle, verb};
 use crate::client::resources::{self, name_of};
 use crate::plan::snapshot::Snapshot;
 use crate::plan::storage::WAIVER;
-use crate::plan::{INSTALLATION, Plan, PlanCheck, STORAGE, gather, rollout};
+use crate::plan::{Plan, gather, rollout};
 use crate::ui::error::{Error, ichor};
 use crate::view::operation::{has_report, message, reason};
 use crate::view::render;
@@ -78,7 +80,7 @@ impl Operate<'_> {
             let command = ichor("plan", &verb).arg(name);
             lines.push(format!("For details:\n  {command}{here}"));
             lines.extend((!refused).then(|| self.queue_advice()));
-            if blocking.iter().all(|check| check.rule == STORAGE) {
+            if blocking.iter().all(|check| check.rule == Rule::Storage) {
                 let waiver = Command::new("kubectl ichor")
                     .arg(&verb)
                     .arg(name)
@@ -105,8 +107,8 @@ impl Operate<'_> {
     /// How to accept the downtime, if that is what blocks `plan`.
     fn override_advice(&self, plan: &Plan) -> Option<String> {
         let blocking = plan.blocking();
-        let is_observed = |check: &&PlanCheck| check.reason == Some(BlockedReason::ObserveMode);
-        let is_waivable = |c: &&PlanCheck| c.prevents_downtime() || c.rule == INSTALLATION;
+        let is_observed = |check: &&Check| check.reason == Some(BlockedReason::ObserveMode);
+        let is_waivable = |c: &&Check| c.prevents_downtime() || c.rule == Rule::Installation;
         if !blocking.iter().any(is_waivable) || blocking.iter().any(is_observed) {
             return None;
         }
@@ -116,7 +118,9 @@ impl Operate<'_> {
             .words(self.mode_flag())
             .words("--allow-downtime");
         let here = self.session.here();
-        let has_image = blocking.iter().any(|check| check.rule == INSTALLATION);
+        let has_image = blocking
+            .iter()
+            .any(|check| check.rule == Rule::Installation);
         let effect = if has_image {
             "that upgrade"
         } else {

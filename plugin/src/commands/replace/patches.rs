@@ -34,7 +34,7 @@ pub async fn wait(
             Some(applied) => (
                 printable(&applied.message).into_owned(),
                 matches!(
-                    ConfigurationReason::parse(&applied.reason),
+                    ConfigurationReason::of(applied.reason),
                     Some(ConfigurationReason::Waiting | ConfigurationReason::Sending)
                 ),
             ),
@@ -56,8 +56,8 @@ pub async fn wait(
             ));
             return Ok(Some(()));
         }
-        let reason = machine.condition(CONFIG_APPLIED).map(|c| c.reason.as_str());
-        let reboots_automatically = reason == Some(ConfigurationReason::RebootPending.as_str())
+        let reason = machine.condition(CONFIG_APPLIED).map(|c| c.reason);
+        let reboots_automatically = reason == Some(ConfigurationReason::RebootPending.into())
             && has_automatic_reboots(session, &machine).await?;
         if reboots_automatically && kept.is_none() {
             io.note(&format!(
@@ -102,7 +102,7 @@ fn needs_removal(new: &TalosMachine, old: &TalosMachine) -> bool {
     use ConfigurationReason::{NeedsUpgrade, RebootPending, Waiting};
     let reason = new
         .condition(CONFIG_APPLIED)
-        .and_then(|applied| ConfigurationReason::parse(&applied.reason));
+        .and_then(|applied| ConfigurationReason::of(applied.reason));
     matches!(reason, Some(Waiting | RebootPending | NeedsUpgrade))
         && (old.is_control_plane() || !crate::plan::replace::is_ready(old))
 }

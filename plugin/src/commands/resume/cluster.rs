@@ -152,7 +152,7 @@ async fn release_migrated(
 
 fn summary(cluster: &TalosCluster, here: &str) -> Vec<String> {
     let condition = cluster.condition(RESTORED);
-    let mut lines = match condition.and_then(|c| RestoredReason::parse(&c.reason)) {
+    let mut lines = match condition.and_then(|c| RestoredReason::of(c.reason)) {
         Some(RestoredReason::RaftIndexDecreased) => vec![
             "etcd was restored from a snapshot. Requests that were canceled or completed since then are pending again.".to_owned(),
             "Ichor has no record of settings that it applied since then, so deleting their patches will not revert them.".to_owned(),

@@ -6,7 +6,8 @@ use ichor_rules::membership::may_be_member;
 use ichor_text::abridged;
 use ichor_text::shell::Command;
 use ichor_upgrade::extensions::{contains, is_retired, reported, selecting};
-use ichor_upgrade::{Blocker, FactoryRepository, Installer, Plan, Version};
+use ichor_upgrade::obstacle;
+use ichor_upgrade::{FactoryRepository, Installer, Plan, Version};
 
 use crate::client::factory::{Error, Factories};
 use crate::client::resources::name_of;
@@ -59,7 +60,7 @@ pub async fn check(
                     lacking.join(", "),
                     abridged(&names, 3)
                 );
-                blockers.push(Blocker::new(UpgradeReason::ExtensionMissing, message));
+                blockers.push(obstacle(UpgradeReason::ExtensionMissing, message));
             }
             Err(error) => {
                 if matches!(error, Error::Unreachable { .. }) {

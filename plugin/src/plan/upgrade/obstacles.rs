@@ -6,6 +6,7 @@ use futures::{StreamExt as _, stream};
 use ichor_api::conditions::{ConfigurationReason, MachineReadyReason};
 use ichor_api::history::TalosHistoryStatus;
 use ichor_api::names::AUTOMATIC;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase;
 use ichor_api::reason::Reason;
 use ichor_api::upgrade::Component;
@@ -25,8 +26,8 @@ use tokio::time::sleep;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
 use crate::plan::snapshot::Snapshot;
-use crate::plan::upgrade::{Obstacle, Preview, SHOWN};
-use crate::plan::{DRAIN, Plan, gather};
+use crate::plan::upgrade::{Preview, SHOWN};
+use crate::plan::{Plan, gather};
 use crate::ui::error::ichor;
 
 const REBOOTS: &str = "drains and the last worker";
@@ -89,7 +90,7 @@ impl Check<'_> {
         if current.is_none()
             && let Some(cause) = predecessor(&snapshot.machines, &snapshot.operations)
         {
-            let wait = Obstacle::new(Reason::UpgradeWaiting, None, format!("waiting {cause}"));
+            let wait = Obstacle::new(Reason::UpgradeWaiting, format!("waiting {cause}"));
             self.preview.waits.push(wait);
         }
         let operation = current.unwrap_or(&planned);
@@ -99,7 +100,7 @@ impl Check<'_> {
         };
         let fleet = snapshot.fleet(session, request).await;
         if let Some(Err(problem)) = &fleet.storage {
-            let obstacle = Obstacle::new(problem.reason.into(), None, problem.cause.clone());
+            let obstacle = Obstacle::new(problem.reason, problem.cause.clone());
             self.preview.obstacles.push(obstacle);
         }
         if let Some((at, next)) = fleet.assess_next() {
@@ -142,7 +143,7 @@ impl Check<'_> {
                 && !request.skips(name)
             {
                 let message = format!("{name}: the Talos API is unreachable");
-                let wait = Obstacle::new(Reason::NodeUnreachable, Some(name), message);
+                let wait = Obstacle::new(Reason::NodeUnreachable, message).on(name);
                 self.preview.waits.push(wait);
             }
         }
@@ -179,9 +180,13 @@ impl Check<'_> {
             Ok(_) if !self.preview.holds.is_empty() => {}
             Ok(plan) => {
                 let drains = request.kubernetes_target().is_none();
-                for check in plan.blocking().iter().filter(|c| drains || c.rule != DRAIN) {
+                for check in plan
+                    .blocking()
+                    .iter()
+                    .filter(|c| drains || c.rule != Rule::Drain)
+                {
                     let reason = check.reason.map_or(Reason::Waiting, Reason::from);
-                    let wait = Obstacle::new(reason, Some(name), check.message.clone());
+                    let wait = Obstacle::new(reason, check.message.clone()).on(name);
                     self.preview.waits.push(wait);
                 }
             }
@@ -208,11 +213,8 @@ impl Check<'_> {
                 continue;
             };
             let Some(cause) = &change.cause else { continue };
-            let reason = Reason::parse(&cause.reason).unwrap_or(Reason::Paused);
-            let machine = Some(cause.machine.as_str()).filter(|name| !name.is_empty());
             if change.state != State::Running && self.preview.waits.is_empty() {
-                let wait = Obstacle::new(reason, machine, cause.message.clone());
-                self.preview.waits.push(wait);
+                self.preview.waits.push(cause.clone());
             }
             if change.state == State::NeedsAction {
                 let here = session.here();
@@ -221,7 +223,7 @@ impl Check<'_> {
                 );
                 self.preview
                     .obstacles
-                    .insert(0, Obstacle::new(reason, machine, message));
+                    .insert(0, Obstacle::new(cause.reason, message).on(&cause.machine));
             }
         }
     }
@@ -301,17 +303,17 @@ fn automatic() -> TalosOperation {
 
 fn last_worker(plan: &Plan, waits: &[Wait]) -> Option<Obstacle> {
     let (name, mut failed) = (&plan.machine, plan.checks.iter().filter(|c| !c.passes()));
-    let is_last = failed.any(|check| check.rule == Rule::LastWorker.as_str())
+    let is_last = failed.any(|check| check.rule == Rule::LastWorker)
         || waits.contains(&Wait::LastNode(name.clone()));
     let message = format!(
         "no other Node can take the workloads of {name}. To accept that downtime, set spec.rollout.allowDowntime to true"
     );
-    is_last.then(|| Obstacle::new(Reason::LastWorker, Some(name), message))
+    is_last.then(|| Obstacle::new(Reason::LastWorker, message).on(name))
 }
 
 fn drain(plan: &Plan, here: &str) -> Option<Obstacle> {
     let (name, mut failed) = (&plan.machine, plan.checks.iter().filter(|c| !c.passes()));
-    let check = failed.find(|check| check.rule == DRAIN)?;
+    let check = failed.find(|check| check.rule == Rule::Drain)?;
     let pods = plan.pods.iter().filter(|pod| pod.blocked_by.is_some());
     let pods = pods
         .map(|p| format!("{}/{}: {}", p.namespace, p.name, p.detail))
@@ -322,5 +324,5 @@ fn drain(plan: &Plan, here: &str) -> Option<Obstacle> {
     };
     let details = ichor("plan reboot", name);
     let message = format!("on {name}, {cause}. For the fix: {details}{here}");
-    Some(Obstacle::new(Reason::DrainFailed, Some(name), message))
+    Some(Obstacle::new(Reason::DrainFailed, message).on(name))
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ichor_api::conditions::PatchReason;
 use ichor_api::config_patch::{PatchState, PatchedMachine};
-use ichor_api::reason::needs_action;
+use ichor_api::reason::Reason;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_diagnosis::advice::{self, Advice, for_patch};
 use ichor_diagnosis::findings::patch::{machines, readiness};
@@ -23,7 +23,7 @@ pub struct Report<'a> {
     cluster: &'a str,
     kind: &'static str,
     name: &'a str,
-    reason: &'a str,
+    reason: Reason,
     message: &'a str,
     pub needs_attention: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -36,9 +36,9 @@ pub struct Report<'a> {
 impl<'a> Report<'a> {
     /// `all` are the cluster's machines, and `here` holds the flags for suggested commands.
     pub fn new(patch: &'a TalosConfigPatch, all: &[TalosMachine], here: &str) -> Self {
-        let ready = readiness(patch).map(|ready| (ready.reason.as_str(), ready.message.as_str()));
+        let ready = readiness(patch).map(|ready| (ready.reason, ready.message.as_str()));
         let (reason, message) = ready.unwrap_or((
-            PatchReason::Pending.as_str(),
+            Reason::Pending,
             "the agent has not processed this version of the patch",
         ));
         let name = name_of(&patch.metadata);
@@ -46,9 +46,8 @@ impl<'a> Report<'a> {
         let is_stopped = |target: &PatchedMachine| {
             let machine = all.iter().find(|m| name_of(&m.metadata) == target.name);
             let gate = machine.and_then(TalosMachine::configuration_obstacle);
-            let reason = gate.map_or(&target.reason, |gate| &gate.reason);
-            let is_waiting = target.state != PatchState::Applied && !reason.is_empty();
-            is_waiting && needs_action(reason, Duration::ZERO)
+            let reason = gate.map_or(target.reason, |gate| gate.reason);
+            target.state != PatchState::Applied && reason.needs_action(Duration::ZERO)
         };
         Self {
             namespace: namespace_of(&patch.metadata),
@@ -58,7 +57,7 @@ impl<'a> Report<'a> {
             reason,
             message,
             needs_attention: !matches!(
-                PatchReason::parse(reason),
+                PatchReason::of(reason),
                 Some(PatchReason::Applied | PatchReason::Pending)
             ) || machines(patch).iter().any(is_stopped),
             state: None,
@@ -73,7 +72,7 @@ impl<'a> Report<'a> {
         if let Some(finding) = &present.finding {
             self.needs_attention |= finding.needs_action(group);
             if matches!(finding.subject, Subject::Damaged(_)) {
-                (self.reason, self.message) = (&finding.on.reason, &finding.on.message);
+                (self.reason, self.message) = (finding.on.reason, &finding.on.message);
                 self.advice = Some(advice::of(finding, group, format));
             }
         }
@@ -95,7 +94,7 @@ impl<'a> Report<'a> {
             table.row([
                 machine.name.clone(),
                 format!("{:?}", machine.state),
-                machine.reason.clone(),
+                machine.reason.to_string(),
                 since,
                 machine.message.clone(),
             ]);

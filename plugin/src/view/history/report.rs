@@ -2,8 +2,9 @@
 
 use ichor_api::audit::AuditRecord;
 use ichor_api::backup::BackupTrigger;
-use ichor_api::history::{ChangeCause, ChangeRecord, ChangeResult, ChangeType};
+use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
 use ichor_api::names::AUTOMATIC_USER;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosOperation};
@@ -56,7 +57,7 @@ pub struct Entry<'a> {
     /// `Done`, unless the change is unfinished or its machines need action.
     pub state: State,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) cause: Option<&'a ChangeCause>,
+    pub(super) cause: Option<&'a Obstacle>,
     /// The record in the format of a TalosHistory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) change: Option<&'a ChangeRecord>,

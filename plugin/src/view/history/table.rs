@@ -1,7 +1,8 @@
 //! Renders `history` as a table, oldest change first.
 
-use ichor_api::history::{ChangeCause, ChangeResult};
+use ichor_api::history::ChangeResult;
 use ichor_api::names::AUTOMATIC_USER;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::reason::Reason;
 use ichor_diagnosis::State;
 use ichor_diagnosis::age::{human, point, seconds_between};
@@ -116,7 +117,7 @@ fn details(entry: &Entry<'_>, wide: bool) -> Vec<String> {
     // An operation that still exists has the whole message of its failure.
     let cause = entry
         .cause
-        .filter(|cause| entry.message.is_none() || cause.reason != Reason::Failed.as_str());
+        .filter(|cause| entry.message.is_none() || cause.reason != Reason::Failed);
     let mut details = Vec::from_iter(
         cause
             .map(|cause| format!("{when}{}", describe(cause)))
@@ -165,12 +166,12 @@ fn details(entry: &Entry<'_>, wide: bool) -> Vec<String> {
 }
 
 fn describe(
-    ChangeCause {
+    Obstacle {
         reason,
         machine,
         message,
         ..
-    }: &ChangeCause,
+    }: &Obstacle,
 ) -> String {
     let part = |separator: &str, text: &str| {
         if text.is_empty() {

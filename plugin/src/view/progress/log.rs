@@ -26,7 +26,7 @@ pub(super) struct Log {
     /// The machine and the text of each step that has a line.
     ended: HashSet<(String, String)>,
     /// When each current subject and reason was first seen, until it has a line.
-    waits: HashMap<(String, String), Option<i64>>,
+    waits: HashMap<(String, Reason), Option<i64>>,
 }
 
 impl Log {
@@ -67,13 +67,13 @@ impl Log {
         for finding in findings {
             let (state, key) = (
                 finding.state(group),
-                (finding.on.name.clone(), finding.on.reason.clone()),
+                (finding.on.name.clone(), finding.on.reason),
             );
-            let patience = match (state, Reason::parse(&key.1)) {
+            let patience = match (state, key.1) {
                 // After the notice of downtime, the watch has no API server.
                 (State::NeedsAction | State::Paused, _)
-                | (_, Some(Reason::APIDowntime | Reason::WindowClosed)) => 0,
-                (State::Waiting, _) | (_, Some(Reason::AwaitingDaemonSets)) => WAIT,
+                | (_, Reason::APIDowntime | Reason::WindowClosed) => 0,
+                (State::Waiting, _) | (_, Reason::AwaitingDaemonSets) => WAIT,
                 _ => SLOW_STEP,
             };
             let mut seen_at = earlier.get(&key).copied().unwrap_or(Some(now));

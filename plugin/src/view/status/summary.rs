@@ -64,18 +64,18 @@ pub(super) fn lines(
     for matter in matters.iter().take(shown) {
         let (on, cause) = (&matter.on, matter.bare_cause());
         let is_explained = roots.iter().any(|root| matter.follows_from(root));
-        let cause = match (Reason::parse(&on.reason), matter.subject) {
+        let cause = match (on.reason, matter.subject) {
             _ if wide => &on.message,
-            (Some(Reason::AwaitingDaemonSets), _) if is_explained => continue,
+            (Reason::AwaitingDaemonSets, _) if is_explained => continue,
             // The line `Next` has the time.
-            (Some(Reason::WindowClosed), _) if has_opening => "",
+            (Reason::WindowClosed, _) if has_opening => "",
             (_, Subject::Configuration(machine)) if on.moving && awaits_schedule(machine) => "",
             _ if is_explained || told.contains(&cause) => "",
             _ => &cause,
         };
         let colon = if cause.is_empty() { "" } else { ": " };
         let state = matter.state(group).as_str();
-        let title = if on.reason == state || on.reason == Reason::Waiting.as_str() {
+        let title = if matches!(on.reason, Reason::Running | Reason::Waiting) {
             on.name.clone() + &clock.lasting(on.since.as_ref())
         } else {
             matter.title(clock)
@@ -135,14 +135,11 @@ fn next(
         timeline
             .present(operation)
             .map_or(State::Waiting, |p| p.state),
-        stopped_for(operation).and_then(Reason::parse),
+        stopped_for(operation).unwrap_or_default(),
     ) {
         (State::NeedsAction, _) => ", blocked".to_owned(),
         (State::Paused, _) if !cluster.is_observed() => ", paused".to_owned(),
-        (_, reason) => when(
-            Some(&operation.metadata),
-            reason == Some(Reason::WindowClosed),
-        ),
+        (_, reason) => when(Some(&operation.metadata), reason == Reason::WindowClosed),
     };
     let unfinished = || {
         timeline

@@ -20,7 +20,8 @@ pub async fn fingerprint(env: &TestEnv) -> String {
 pub async fn until_healthy(env: &TestEnv) {
     env.until_machine(&env.spare, "be well", |m| {
         let ready = m.condition(READY).map(|c| c.reason.clone());
-        let done = ready.as_deref() == Some("Healthy") && m.condition(JOINING).is_none();
+        let done =
+            ready == Some(ichor_api::reason::Reason::Healthy) && m.condition(JOINING).is_none();
         done.then_some(()).ok_or_else(|| format!("{:?}", m.status))
     })
     .await;

@@ -29,7 +29,7 @@ pub async fn until(env: &TestEnv, name: &str, reason: &str) -> String {
         let mut conditions = patch.status.iter().flat_map(|status| &status.conditions);
         match conditions.find(|c| c.type_ == "Ready") {
             Some(ready)
-                if ready.reason == reason
+                if ready.reason.as_str() == reason
                     && ready.observed_generation == patch.metadata.generation =>
             {
                 Ok(ready.message.clone())

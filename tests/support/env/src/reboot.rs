@@ -31,7 +31,7 @@ pub async fn until(env: &TestEnv, name: &str, phase: OperationPhase, part: &str)
     let check = |operation: &TalosOperation| {
         let status = operation.status.clone().unwrap_or_default();
         let (has_reason, message) = (
-            status.conditions.iter().any(|c| c.reason == part),
+            status.conditions.iter().any(|c| c.reason.as_str() == part),
             status.message,
         );
         if operation.phase() == phase && (has_reason || message.contains(part)) {

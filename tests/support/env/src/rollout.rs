@@ -31,7 +31,7 @@ pub async fn until(
 pub async fn until_reason(env: &TestEnv, name: &str, reason: &str) -> TalosOperation {
     until(env, name, reason, |operation| {
         let mut conditions = operation.status.iter().flat_map(|s| &s.conditions);
-        conditions.any(|c| c.reason == reason)
+        conditions.any(|c| c.reason.as_str() == reason)
     })
     .await
 }

@@ -54,7 +54,8 @@ impl TestEnv {
     pub async fn stands_saying(&self, name: &str, reason: &str, part: &str) -> String {
         self.until_machine(name, &format!("stand still for {reason}: {part}"), |m| {
             let removal = m.condition(REMOVAL).ok_or("no condition")?;
-            let stands = removal.status == ConditionStatus::False && removal.reason == reason;
+            let stands =
+                removal.status == ConditionStatus::False && removal.reason.as_str() == reason;
             if stands && removal.message.contains(part) {
                 Ok(removal.message.clone())
             } else {
@@ -266,7 +267,7 @@ fn match_condition(
     reason: &str,
 ) -> Result<String, String> {
     match found {
-        Some(c) if c.status == status && c.reason == reason => Ok(c.message.clone()),
+        Some(c) if c.status == status && c.reason.as_str() == reason => Ok(c.message.clone()),
         Some(c) => Err(format!("{}/{}: {}", c.status.as_str(), c.reason, c.message)),
         None => Err("no such condition yet".to_owned()),
     }

@@ -3,8 +3,8 @@
 #![allow(missing_docs, reason = "public only for the model checker")]
 
 use ichor_api::conditions::IntentStep;
+use ichor_api::obstacle::Obstacle;
 
-use crate::engine::Blocked;
 use crate::probe::facts::IntentFacts;
 
 /// How far a machine's installation has got.
@@ -16,7 +16,7 @@ pub enum InstallFact {
     /// The machine already runs the requested image.
     Unnecessary,
     /// The next step, or the verification of the boot, has to wait.
-    Blocked(Blocked),
+    Blocked(Obstacle),
     NeedsPull,
     /// The configuration omits Kubernetes images, which would follow the new Talos' defaults.
     NeedsPins,
@@ -24,7 +24,7 @@ pub enum InstallFact {
     /// The operation has an intent for one of the two calls.
     Sent(Evidence),
     /// The operation has not paused for this failure yet.
-    Failed(Blocked),
+    Failed(Obstacle),
     /// The machine booted the image without the operation's request, and so ended this boot.
     Booted(String),
     /// The operation has paused, because the machine booted another image.
@@ -49,11 +49,11 @@ pub enum Evidence {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InstallStep {
     /// Release the lock, uncordon the Node and retry later.
-    Block(Blocked),
+    Block(Obstacle),
     /// Like `Block`, but only a resume continues.
-    Expire(Blocked),
+    Expire(Obstacle),
     /// Pause for a failed installation, and record that on the machine.
-    Pause(Blocked),
+    Pause(Obstacle),
     /// Give the machine a second turn in the rollout.
     Requeue,
     Pull,

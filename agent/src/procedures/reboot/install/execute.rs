@@ -2,6 +2,7 @@
 
 use ichor_api::common::one_line;
 use ichor_api::installation::InstallationState;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase::{Paused, Pending, Running};
 use ichor_api::{TalosMachine, TalosMachineStatus};
 use ichor_talos::lifecycle::InstallerExit;
@@ -11,7 +12,6 @@ use kube::{Api, ResourceExt as _};
 use super::decide::{Evidence, InstallStep};
 use super::prepare::{installer_pull, pull_installer};
 use super::send::{Install, PinImages};
-use crate::engine::Blocked;
 use crate::engine::Outcome;
 use crate::engine::intent::intent_key;
 use crate::engine::rollout::Progress;
@@ -187,7 +187,7 @@ async fn pull(
         &observed.install.planned.image,
     )
     .await;
-    let Err(Blocked {
+    let Err(Obstacle {
         reason, message, ..
     }) = polled
     else {
@@ -300,9 +300,9 @@ async fn pause(
     ctx: &Context,
     run: &mut Run<State>,
     observed: &Observed,
-    failure: &Blocked,
+    failure: &Obstacle,
 ) -> Result<Outcome, PassError> {
-    let Blocked {
+    let Obstacle {
         reason, message, ..
     } = failure;
     if !observed.is_paused_for(*reason) {

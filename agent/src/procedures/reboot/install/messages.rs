@@ -4,28 +4,28 @@ use ichor_api::TalosMachine;
 use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::conditions::BlockedReason;
 use ichor_api::installation::{InstallReason, Installation, InstallationState};
+use ichor_api::obstacle::Obstacle;
 use ichor_text::printable;
 use kube::ResourceExt as _;
 
-use crate::engine::Blocked;
 use crate::engine::rollout::Subject;
 use crate::runtime::commands::talosctl;
 
 /// `message` may quote the machine.
-pub fn refusal(reason: InstallReason, message: String) -> Blocked {
-    Blocked::new(reason, one_line(&printable(&message), MESSAGE))
+pub fn refusal(reason: InstallReason, message: String) -> Obstacle {
+    Obstacle::new(reason, one_line(&printable(&message), MESSAGE))
 }
 
-pub fn unreadable(error: impl std::error::Error) -> Blocked {
+pub fn unreadable(error: impl std::error::Error) -> Obstacle {
     let message = format!(
         "cannot check the machine's installation: {}",
         one_line(&printable(&error.to_string()), 400)
     );
-    Blocked::new(BlockedReason::NodeUnreachable, message)
+    Obstacle::new(BlockedReason::NodeUnreachable, message)
 }
 
 /// Why nothing else may be installed on the machine, and why it does not simply reboot.
-pub fn pending(machine: &TalosMachine, image: &str) -> Blocked {
+pub fn pending(machine: &TalosMachine, image: &str) -> Obstacle {
     let message = format!(
         "{} has installed {image} but not booted it, so its next boot is an upgrade",
         machine.name_any()
@@ -49,7 +49,7 @@ pub fn with_pending(subject: Subject<'_>, message: &str) -> String {
     }
 }
 
-pub fn fell_back(machine: &TalosMachine) -> Blocked {
+pub fn fell_back(machine: &TalosMachine) -> Obstacle {
     if ichor_upgrade::rollback::is_rolled_back(machine) {
         let message = "the machine was rolled back. Delete this operation, because a resume installs its image again";
         return refusal(InstallReason::FallbackBoot, message.to_owned());
@@ -73,7 +73,7 @@ pub fn fell_back(machine: &TalosMachine) -> Blocked {
 }
 
 /// The failure that `record` describes, if any.
-pub fn failure(machine: &TalosMachine, record: &Installation) -> Option<Blocked> {
+pub fn failure(machine: &TalosMachine, record: &Installation) -> Option<Obstacle> {
     let (image, log) = (
         &record.image,
         talosctl(&machine.spec.address, "logs machined"),

@@ -2,12 +2,13 @@
 
 use ichor_api::conditions::{IntentStep, NODE_READY, READY, UpgradeReason};
 use ichor_api::installation::{InstallReason, Installation, InstallationState};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::NodeOperation;
 use ichor_api::recovery::Recovery;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_talos::TalosClient;
 use ichor_talos::lifecycle::InstallerRun;
-use ichor_upgrade::Blocker;
+use ichor_upgrade::obstacle;
 use kube::ResourceExt as _;
 
 use super::decide::{Evidence, InstallFact, is_install_call};
@@ -15,7 +16,6 @@ use super::messages::{failure, fell_back, pending, refusal, unreadable};
 use super::prepare::Live;
 use super::prepare::installer_pull;
 use super::target::last_good_image;
-use crate::engine::Blocked;
 use crate::engine::rollout::BootOutcome;
 use crate::probe::components::pinned;
 use crate::probe::control_plane::is_component;
@@ -150,7 +150,7 @@ async fn before_reboot(
     observed: &Observed,
     talos: &TalosClient,
     machine: &TalosMachine,
-) -> Result<InstallFact, Blocked> {
+) -> Result<InstallFact, Obstacle> {
     if let Some(record) = machine.pending_installation() {
         check_idle(talos).await?;
         let is_override = observed
@@ -173,7 +173,7 @@ async fn before_upgrade(
     talos: &TalosClient,
     live: &mut Live,
     details: &mut Details,
-) -> Result<InstallFact, Blocked> {
+) -> Result<InstallFact, Obstacle> {
     let undone = undone(observed, &live.machine);
     if undone.is_some_and(|record| !record.is_pending()) && is_starting(ctx, observed) {
         let message = "waiting for the machine to finish its boot".to_owned();
@@ -235,7 +235,7 @@ async fn before_upgrade(
         let (_, persistent) = talos.configurations().await.map_err(unreadable)?;
         if persistent.is_none() && talos.has_changed().await.map_err(unreadable)? {
             let message = "waiting for a configuration trial on the machine to end, because pinning the Kubernetes images would make it permanent";
-            return Err(Blocker::new(UpgradeReason::ConfigurationStaged, message).into());
+            return Err(obstacle(UpgradeReason::ConfigurationStaged, message).into());
         }
         details.pins = Some((live.configuration.clone(), text));
         return Ok(InstallFact::NeedsPins);
@@ -255,7 +255,7 @@ async fn before_upgrade(
     Ok(InstallFact::NeedsInstall)
 }
 
-async fn check_idle(talos: &TalosClient) -> Result<(), Blocked> {
+async fn check_idle(talos: &TalosClient) -> Result<(), Obstacle> {
     if talos.is_installing().await.map_err(unreadable)? {
         return Err(refusal(
             InstallReason::Installing,
@@ -270,7 +270,7 @@ async fn evidence(
     live: &Live,
     call: IntentStep,
     details: &mut Details,
-) -> Result<Evidence, Blocked> {
+) -> Result<Evidence, Obstacle> {
     if call == IntentStep::PinImages {
         let missing = pinned(talos, &live.configuration)
             .await
@@ -300,7 +300,7 @@ async fn verify(
     observed: &Observed,
     talos: &TalosClient,
     machine: &TalosMachine,
-) -> Result<InstallFact, Blocked> {
+) -> Result<InstallFact, Obstacle> {
     let Some(record) =
         own_record(observed, machine).filter(|record| record.state == InstallationState::Booted)
     else {

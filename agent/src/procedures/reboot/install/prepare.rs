@@ -2,19 +2,20 @@
 
 use futures::future::join_all;
 use ichor_api::conditions::UpgradeReason;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::membership::may_be_member;
 use ichor_talos::TalosClient;
+use ichor_upgrade::obstacle;
 use ichor_upgrade::{
-    Blocker, Installer, Version, check_install, check_planned, extensions, rollback, running,
+    Installer, Version, check_install, check_planned, extensions, rollback, running,
 };
 use kube::ResourceExt as _;
 
 use super::messages::refusal;
 use super::messages::{pending, unreadable};
 use super::target::resolve;
-use crate::engine::Blocked;
 use crate::engine::pull::{NotPulled, Pull};
 use crate::engine::rollout::{Rollout, Subject};
 use crate::probe::facts::NodeFact;
@@ -40,7 +41,7 @@ impl Live {
         talos: &TalosClient,
         machine: &TalosMachine,
         boot_id: &str,
-    ) -> Result<Box<Self>, Blocked> {
+    ) -> Result<Box<Self>, Obstacle> {
         let (system, configuration) = System::read(talos, boot_id).await.map_err(unreadable)?;
         let mut machine = machine.clone();
         system.store(machine.status.get_or_insert_default());
@@ -57,7 +58,7 @@ impl Live {
         ctx: &Context,
         subject: Subject<'_>,
         cluster: &TalosCluster,
-    ) -> Result<Option<Installer>, Blocked> {
+    ) -> Result<Option<Installer>, Obstacle> {
         let target = resolve(subject.operation, cluster, &self.machine);
         let target = match self.machine.pending_installation() {
             // A changed spec cannot undo what this operation has installed.
@@ -74,7 +75,7 @@ impl Live {
                 let mut members = ctx.watched_in(cluster);
                 members.retain(|m| may_be_member(m) && m.name_any() != subject.name);
                 let all = members.iter().map(AsRef::as_ref).chain([&self.machine]);
-                let version = version.parse().map_err(Blocker::from)?;
+                let version = version.parse().map_err(Obstacle::from)?;
                 rollback::check_boot(&self.machine, &all.collect::<Vec<_>>(), &version)?;
                 Some(Installer::parse(&record.image))
             }
@@ -112,7 +113,7 @@ impl Live {
             .is_some_and(|s| s.overwritten_configuration.is_some())
         {
             let message = "waiting for the agent to restore another client's configuration change";
-            return Err(Blocker::new(UpgradeReason::ConfigurationStaged, message).into());
+            return Err(obstacle(UpgradeReason::ConfigurationStaged, message).into());
         }
         Ok(Some(target))
     }
@@ -123,7 +124,7 @@ fn check_extensions(
     ctx: &Context,
     cluster: &TalosCluster,
     target: &Installer,
-) -> Result<(), Blocker> {
+) -> Result<(), Obstacle> {
     let watched = ctx.watched_in(cluster);
     let mut members: Vec<&TalosMachine> = watched.iter().map(|m| &**m).collect();
     // The cache has no order, and the message must not change between passes.
@@ -158,7 +159,7 @@ pub async fn prepare(
     ctx: &Context,
     rollout: &dyn Rollout,
     subject: Subject<'_>,
-) -> Result<(), Blocked> {
+) -> Result<(), Obstacle> {
     let (Some(machine), Some(cluster)) = (subject.machine, subject.cluster) else {
         return Ok(());
     };
@@ -195,7 +196,7 @@ pub async fn pull_installer(
     subject: Subject<'_>,
     talos: &TalosClient,
     image: &str,
-) -> Result<(), Blocked> {
+) -> Result<(), Obstacle> {
     let polled = installer_pull(rollout, subject, image)
         .await
         .poll(ctx, talos, subject.operation)

@@ -2,14 +2,15 @@
 
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::installation::{InstallReason, Installation};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_upgrade::obstacle;
 use ichor_upgrade::rollback::{destination, running_image};
-use ichor_upgrade::{Blocker, Installer, Version, installer, needs_install, running};
+use ichor_upgrade::{Installer, Version, installer, needs_install, running};
 use kube::ResourceExt as _;
 
 use super::messages::refusal;
-use crate::engine::Blocked;
 use ichor_api::reason::Reason;
 
 /// The image to install, or `None` if the machine already runs it.
@@ -17,12 +18,12 @@ pub fn resolve(
     operation: &TalosOperation,
     cluster: &TalosCluster,
     machine: &TalosMachine,
-) -> Result<Option<Installer>, Blocked> {
+) -> Result<Option<Installer>, Obstacle> {
     // A pending image would replace the running one at the next boot.
     let is_stable = machine.pending_installation().is_none();
     let image = match operation.upgrade_request() {
         Some(UpgradeRequest::Talos(version)) => {
-            let version = version.parse::<Version>().map_err(Blocker::from)?;
+            let version = version.parse::<Version>().map_err(Obstacle::from)?;
             let is_downgrade = !operation.is_automatic() && running::talos(machine)? > version;
             let is_current = !is_downgrade && !needs_install(cluster, machine, &version);
             if is_stable && (is_current || is_pinned_elsewhere(operation, cluster, machine, &version)) {
@@ -32,7 +33,7 @@ pub fn resolve(
         }
         Some(UpgradeRequest::Image(image)) => image,
         Some(UpgradeRequest::Rollback) if let Some(version) = operation.return_to() => {
-            let version = version.parse::<Version>().map_err(Blocker::from)?;
+            let version = version.parse::<Version>().map_err(Obstacle::from)?;
             return Ok(destination(cluster, machine, &version, operation.undoes())?);
         }
         Some(UpgradeRequest::Rollback) => machine.installation().and_then(Installation::rollback_image).ok_or_else(|| {
@@ -49,7 +50,7 @@ pub fn resolve(
         let message = format!(
             "{image} cannot be checked or verified, because its tag is not a Talos version. Create an operation with the image REPOSITORY:VERSION or REPOSITORY:VERSION@DIGEST"
         );
-        return Err(Blocker::new(UpgradeReason::UnknownVersion, message).into());
+        return Err(obstacle(UpgradeReason::UnknownVersion, message).into());
     }
     let is_running = is_stable && running_image(machine).as_deref() == Some(image);
     Ok((!is_running).then_some(target))

@@ -1,15 +1,15 @@
 //! Table tests of the reboot decision during an installation.
 
 use ichor_api::conditions::{BlockedReason, IntentStep};
+use ichor_api::obstacle::Obstacle;
 use ichor_rules::{Check, Rule};
 
 use super::decide::{Evidence, InstallFact, InstallStep};
-use crate::engine::Blocked;
 use crate::procedures::reboot::decide::{Snapshot, Step, next};
 use crate::procedures::reboot::tests::{answers, ready, sent, told};
 
-fn refusal() -> Blocked {
-    Blocked::new(ichor_api::reason::Reason::InstallFailed, String::new())
+fn refusal() -> Obstacle {
+    Obstacle::new(ichor_api::reason::Reason::InstallFailed, String::new())
 }
 
 #[test]

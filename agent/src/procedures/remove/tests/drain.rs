@@ -124,7 +124,7 @@ fn reachable_machine_with_a_dead_kubelet_is_not_ready() {
     let mut seen = |change: &dyn Fn(&mut Snapshot)| {
         let s = with(at(Phase::Locked), change);
         crate::procedures::remove::report::update_ready(&mut status, Some(1), &s);
-        find_condition(&status.conditions, READY).map(|ready| ready.reason.clone())
+        find_condition(&status.conditions, READY).map(|ready| ready.reason.to_string())
     };
     let kubelet = |up: bool| {
         move |s: &mut Snapshot| {

@@ -55,7 +55,7 @@ pub(super) fn clusters(found: &Found, clock: Clock) -> Vec<Check> {
 /// Whether the agent reports the cluster's talosconfig as unusable or about to expire.
 pub fn needs_credentials(cluster: &TalosCluster, clock: Clock) -> bool {
     cluster.status.as_ref().is_some_and(|status| {
-        let invalid = ClusterReason::CredentialsInvalid.as_str();
+        let invalid = ClusterReason::CredentialsInvalid;
         let expiry = status.talosconfig_expires_at.as_ref();
         find_condition(&status.conditions, READY).is_some_and(|c| c.reason == invalid)
             || expiry.is_some_and(|at| lasts(at.0.as_second(), clock).0 == State::Wrong)
@@ -109,7 +109,7 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
     let title = format!("talosconfig of {name} in {namespace}");
     let status = cluster.status.clone().unwrap_or_default();
     let refused = find_condition(&status.conditions, READY)
-        .filter(|ready| ready.reason == ClusterReason::CredentialsInvalid.as_str());
+        .filter(|ready| ready.reason == ClusterReason::CredentialsInvalid);
     let secret = &cluster.spec.talos.credentials_secret_ref.name;
     let mut accounts = found.talos_accounts.iter().flatten().flatten();
     let is_own = |account: &&Value| {

@@ -62,7 +62,7 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
             .unready_control_plane()
             .filter(|_| ready.status == ConditionStatus::True);
         let ready = pods.unwrap_or(ready);
-        let reason = MachineReadyReason::parse(&ready.reason);
+        let reason = MachineReadyReason::of(ready.reason);
         if ready.status == ConditionStatus::True
             || (reason == Some(MachineReadyReason::CredentialsInvalid)
                 && !accepted.contains(&(namespace, &machine.spec.cluster_ref.name)))

@@ -157,7 +157,7 @@ fn failures_are_listed_first_with_a_fix() {
             |f| {
                 let status = there(&mut f.machines)[0].status.as_mut().unwrap();
                 status.conditions[0].status = ConditionStatus::False;
-                status.conditions[0].reason = "NodeUnreachable".into();
+                status.conditions[0].reason = ichor_api::reason::Reason::NodeUnreachable;
                 status.conditions[0].message = "connection refused".into();
             },
             "machine cp-1 in default: connection refused",

@@ -93,6 +93,6 @@ async fn request_upgrade(cluster: &Cluster) -> Result<()> {
 async fn check_waiting(cluster: &Cluster) -> std::result::Result<(), String> {
     let waiting = UpgradeReason::UpgradeWaiting.as_str();
     cluster
-        .check_condition(UP_TO_DATE, |condition| condition.reason == waiting)
+        .check_condition(UP_TO_DATE, |condition| condition.reason.as_str() == waiting)
         .await
 }
