@@ -43,7 +43,7 @@ data:
     return health
   resource.customizations.health.ichor.maesh.dev_TalosOperation: |
     local health = {status = "Progressing"}
-    local means = {Complete = "Healthy", Failed = "Degraded", Paused = "Suspended"}
+    local means = {Complete = "Healthy", Failed = "Degraded", Canceled = "Suspended", Paused = "Suspended"}
     for _, c in ipairs(obj.status and obj.status.conditions or {}) do
       if means[c.type] and c.status == "True" then
         health = {status = means[c.type], message = c.message}

@@ -97,14 +97,14 @@ spec:
               At the quota, etcd rejects writes. Defragment etcd,
               or raise the quota if most of the database is in use.
               For the steps in this cluster, run: kubectl ichor doctor
-        # Work has been on hold for 5 minutes because etcd was, or may have been, restored.
+        # Work has been on hold for 5 minutes, after an etcd restore or an outage of all control planes.
         - alert: IchorRestoreHold
           expr: max by (namespace, cluster, reason) (ichor_restore_hold_since_timestamp_seconds)
           for: 5m
           labels:
             severity: warning
           annotations:
-            summary: 'TalosCluster {{ $labels.cluster }} is on hold after a possible etcd restore: {{ $labels.reason }}'
+            summary: 'TalosCluster {{ $labels.cluster }} holds all work: {{ $labels.reason }}'
             description: >-
               Removals, reboots, joins and configuration changes are paused, because a restore can bring back canceled requests.
               To review the held work, run: kubectl ichor why -n {{ $labels.namespace }}

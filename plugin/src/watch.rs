@@ -225,7 +225,6 @@ impl<'a> Watch<'a> {
             if self.unlisted > 0 {
                 continue;
             }
-            self.store.damaged.clone_from(&explanation.borrow().damaged);
             let format = format(self.session, io);
             let mut frame = render(&self.store, &format);
             if *topic.borrow() != frame.topic {

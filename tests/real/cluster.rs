@@ -159,7 +159,7 @@ async fn until_machines(
             for condition in machine.status.iter().flat_map(|status| &status.conditions) {
                 let key = format!("{} {}", machine.name_any(), condition.type_);
                 let (reason, message) = (&condition.reason, &condition.message);
-                if reasons.insert(key.clone(), reason.clone()).as_ref() != Some(reason) {
+                if reasons.insert(key.clone(), *reason).as_ref() != Some(reason) {
                     cluster
                         .terminal
                         .log(format_args!("  {key}: {reason}: {message}"));

@@ -14,6 +14,7 @@ mod automatic_work;
 mod backups;
 mod blocked_requests;
 mod cancel;
+mod changes;
 mod clients;
 mod commands;
 mod configuration;

@@ -355,8 +355,10 @@ impl World {
 
     pub fn unfinished_operations(&self) -> Vec<Stored> {
         let mut operations = self.api.list(OPERATION);
-        operations
-            .retain(|o| o["status"]["phase"] != "Complete" && o["status"]["phase"] != "Failed");
+        operations.retain(|o| {
+            !["Complete", "Failed", "Canceled"]
+                .contains(&o["status"]["phase"].as_str().unwrap_or_default())
+        });
         operations
     }
 

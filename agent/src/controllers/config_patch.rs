@@ -3,6 +3,7 @@
 
 mod change;
 pub(super) mod parser;
+mod recorder;
 mod removal;
 mod reporter;
 mod status;
@@ -28,10 +29,10 @@ use crate::runtime::errors;
 use crate::runtime::table::locked;
 use crate::runtime::urgency::has_settled;
 
-fn keep_unusable<'a>(ctx: &Context, all: impl Iterator<Item = &'a TalosConfigPatch>) {
-    let unusable = all.filter(|p| problem(p).is_some()).cloned().collect();
-    let kept = &ctx.cache.unusable_patches;
-    *kept.write().unwrap_or_else(PoisonError::into_inner) = unusable;
+fn keep_blocked<'a>(ctx: &Context, all: impl Iterator<Item = &'a TalosConfigPatch>) {
+    let blocked = all.filter(|p| problem(p).is_some()).cloned().collect();
+    let kept = &ctx.cache.blocked_patches;
+    *kept.write().unwrap_or_else(PoisonError::into_inner) = blocked;
 }
 
 /// Watches patches for one term of leadership.
@@ -53,7 +54,7 @@ pub async fn run(ctx: &Context) {
     let mut again = tokio::time::interval(ctx.settings.observe);
     again.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        keep_unusable(ctx, found.values());
+        keep_blocked(ctx, found.values());
         let events = tokio::select! {
             // Handle events first: a status write based on a stale object is rejected.
             biased;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ichor_api::history::{TalosHistorySpec, TalosHistoryStatus};
+use ichor_api::history::{ChangeRecord, TalosHistorySpec, TalosHistoryStatus};
 use ichor_api::{TalosCluster, TalosHistory, TalosOperation};
 use ichor_diagnosis::history::{self, PatchSummary};
 use ichor_diagnosis::{Group, group_all};
@@ -18,6 +18,8 @@ use crate::status::params;
 
 /// How many ended operations are kept while a history cannot be written.
 const BACKLOG: usize = 20;
+/// How many finished changes of a cluster the metrics report.
+const EXPORTED: usize = 10;
 
 /// The state of one cluster's history.
 #[derive(Default)]
@@ -26,7 +28,7 @@ struct Writer {
     stored: Option<TalosHistory>,
     /// The last state of operations that may be gone, until it is recorded.
     ended: Vec<Arc<TalosOperation>>,
-    /// The status that a failed write left. It follows the cluster until the retry, or a short join would be missed.
+    /// The status that a failed write left. It follows the cluster until the retry, so that no change is missed.
     unsaved: Option<TalosHistoryStatus>,
     failures: u32,
     retry_at: Duration,
@@ -48,12 +50,8 @@ pub async fn run(ctx: &Context) {
         let clusters = in_order(&cache.clusters);
         let operations = in_order(&cache.operations);
         let ended = std::mem::take(&mut *locked(&cache.ended_operations));
-        let mut machines = in_order(&cache.machines);
+        let machines = in_order(&cache.machines);
         let patches = locked(&cache.patch_summaries).clone();
-        for joining in std::mem::take(&mut *locked(&cache.ended_joins)) {
-            machines.retain(|machine| machine.metadata.uid != joining.metadata.uid);
-            machines.push(joining);
-        }
         writers.retain(|uid, _| clusters.iter().any(|cluster| cluster.metadata.uid == *uid));
         let groups = group_all(
             clusters.iter().map(AsRef::as_ref),
@@ -93,10 +91,24 @@ pub async fn run(ctx: &Context) {
                 .ended
                 .drain(..writer.ended.len().saturating_sub(BACKLOG));
         }
+        let finished = writers.iter().map(|(uid, w)| (uid.clone(), w.finished()));
+        *locked(&cache.finished_changes) = finished.collect();
     }
 }
 
 impl Writer {
+    /// The changes that have ended last.
+    fn finished(&self) -> Vec<ChangeRecord> {
+        let stored = self
+            .stored
+            .as_ref()
+            .and_then(|stored| stored.status.as_ref());
+        let all = self.unsaved.iter().chain(stored).flat_map(|s| &s.changes);
+        let mut ended: Vec<_> = all.filter(|change| change.result.is_some()).collect();
+        ended.sort_by_key(|change| std::cmp::Reverse(&change.finished_at));
+        ended.into_iter().take(EXPORTED).cloned().collect()
+    }
+
     async fn write(
         &mut self,
         ctx: &Context,

@@ -48,7 +48,7 @@ pub async fn read(
     let Some(node) = node?.filter(node::is_ready) else {
         return Ok(None);
     };
-    let facts = |pod: &Pod| Some((describe(pod)?, state(ctx, pod)));
+    let facts = |pod: &Pod| daemon_pod(ctx, pod);
     let (pods, _) = pods?;
     let owners = pods
         .iter()
@@ -158,13 +158,15 @@ pub fn is_running(pod: &Pod) -> bool {
     is_serving(pod) && !matches!(phase, Some("Failed" | "Succeeded"))
 }
 
-fn state(ctx: &Context, pod: &Pod) -> PodState {
-    match pod_condition(pod, "Ready").and_then(|c| c.last_transition_time.as_ref()) {
+/// The DaemonSet and the state of `pod`, if a DaemonSet owns the pod.
+pub fn daemon_pod(ctx: &Context, pod: &Pod) -> Option<(AwaitedDaemonSet, PodState)> {
+    let state = match pod_condition(pod, "Ready").and_then(|c| c.last_transition_time.as_ref()) {
         _ if pod.metadata.deletion_timestamp.is_some() => PodState::Terminating,
         _ if !is_running(pod) => PodState::NotReady,
         Some(since) if elapsed(since) < ctx.settings.daemon_set_steady => PodState::JustReady,
         _ => PodState::Steady,
-    }
+    };
+    Some((describe(pod)?, state))
 }
 
 /// The DaemonSet of a pod, if it has one.

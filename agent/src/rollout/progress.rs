@@ -268,7 +268,7 @@ fn verbs(operation: &TalosOperation) -> (&'static str, &'static str) {
     }
 }
 
-/// Ends a rollout. `canceled` describes its cancellation.
+/// Ends a rollout. `canceled` describes why the rollout has stopped early.
 pub fn finish(
     status: &mut TalosOperationStatus,
     operation: &TalosOperation,
@@ -278,7 +278,7 @@ pub fn finish(
     let failed = names(&status.machines, |m| m.phase == Failed);
     let skipped = names(&status.machines, |m| m.skipped);
     let (phase, message) = if let Some(message) = canceled {
-        (Failed, message)
+        (OperationPhase::Canceled, message)
     } else if !failed.is_empty() {
         (
             Failed,

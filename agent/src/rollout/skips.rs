@@ -8,6 +8,7 @@ use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_fleet::requests::{applies_configuration, is_pause_requested, is_resumed};
 use ichor_rules::availability::is_off;
+use ichor_text::count;
 
 use super::{progress, supersede};
 use crate::engine::rollout::{Progress, Subject};
@@ -16,6 +17,8 @@ use crate::runtime::time::deadline;
 use ichor_api::conditions::READY;
 use ichor_api::reason::Reason;
 use ichor_api::upgrade::Component;
+
+const SUPERSEDED: &str = "the upgrade is held or its target has changed";
 
 pub fn skipped_by_user(machine: &str) -> String {
     format!("a user skipped {machine}")
@@ -38,9 +41,7 @@ pub fn skip(subject: Subject<'_>) -> Option<String> {
         Some(machine) if is_off(machine) && entry.phase == Pending && is_unsent => {
             "it is powered off"
         }
-        Some(machine) if is_superseded && !is_committed(operation, entry, machine) => {
-            "the upgrade is held or its target has changed"
-        }
+        Some(machine) if is_superseded && !is_committed(operation, entry, machine) => SUPERSEDED,
         Some(_)
             if let Some(cause) = subject
                 .cluster
@@ -59,6 +60,23 @@ pub fn skip(subject: Subject<'_>) -> Option<String> {
         Some(_) => return None,
     };
     Some(format!("{name} was skipped, because {cause}"))
+}
+
+/// Why the rollout has left out its remaining machines, if a hold or an edit has stopped the rollout.
+pub fn early_end(operation: &TalosOperation, cluster: &TalosCluster) -> Option<String> {
+    let entries = operation.entries();
+    let mut left_out = entries
+        .iter()
+        .filter(|m| m.skipped && !operation.skips(&m.name));
+    let cause = left_out.find_map(|entry| {
+        let superseded = is_superseded(operation, cluster).then_some(SUPERSEDED);
+        superseded.or(supersede::skip(operation, cluster, entry))
+    })?;
+    let done = progress::names(entries, |m| m.phase == Complete && !m.skipped);
+    let (done, total) = (done.len(), count(entries.len(), "machine"));
+    Some(format!(
+        "the rollout stopped after {done} of {total}, because {cause}"
+    ))
 }
 
 /// Whether a machine whose installation paused an automatic upgrade is now healthy on the target.

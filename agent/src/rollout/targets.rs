@@ -1,9 +1,11 @@
 //! Selects the machines of a rolling operation.
 
 use ichor_api::conditions::RolloutReason::RolloutPaused;
+use ichor_api::history::TalosChange;
 use ichor_api::operation::OperationPhase;
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_diagnosis::progress::lowest_version;
 use ichor_fleet::requests::{change, is_for_configuration, target};
 use ichor_k8s::DirectReader;
 use ichor_rules::drain::workloads;
@@ -63,6 +65,23 @@ async fn pause_upgrades(
         }
     }
     Ok(())
+}
+
+/// What `operation` changes on the `selected` machines, which forget their old versions.
+fn talos_change(
+    operation: &TalosOperation,
+    cluster: &TalosCluster,
+    selected: &[&TalosMachine],
+) -> TalosChange {
+    let machines = || selected.iter().copied();
+    let images = machines().filter_map(|m| m.installation()?.rollback_image());
+    TalosChange {
+        from: lowest_version(machines().filter_map(TalosMachine::talos_version)),
+        to: lowest_version(images).filter(|_| operation.spec.rollback.is_some()),
+        extensions: operation
+            .planned_for()
+            .and_then(|_| ichor_upgrade::extensions::request(cluster, machines())),
+    }
 }
 
 /// Stores the machines in their order, once. Later label changes have no effect.
@@ -136,6 +155,9 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
         describe(status, operation, phase, phase, message);
         status.operation = operation.spec.operation().map(str::to_owned);
         status.changes = is_for_configuration(operation).then(|| super::cancel::cause(&all));
+        status.talos = upgraded
+            .as_ref()
+            .map(|cluster| Box::new(talos_change(operation, cluster, &selected)));
         status.progress = Some(format!("0/{}", names.len()));
         status.machines = names.into_iter().map(super::progress::pending).collect();
         // Only a machine that is removed later is skipped. An unknown name is probably a mistake.

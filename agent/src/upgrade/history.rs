@@ -92,6 +92,7 @@ fn apply(status: &mut UpgradeStatus, cluster: &TalosCluster, operation: &TalosOp
         _ if operation.is_superseded(cluster) => Outcome::Superseded,
         OperationPhase::Complete => Outcome::Complete,
         _ if operation.is_being_deleted() => Outcome::Canceled,
+        OperationPhase::Canceled => Outcome::Superseded,
         _ => Outcome::Failed,
     };
     if let Some(record) = status.history.iter_mut().find(|record| record.uid == uid) {
@@ -178,7 +179,14 @@ fn start(
         !is_dropped
     });
     let target = cluster.target_version(component).map(str::parse::<Version>);
+    // An agent that was away may see an undo only after the spec has been set back.
+    let mut records = status.history.iter();
+    let undone = records.find(|record| Some(record.operation.as_str()) == operation.undoes());
+    let undone = undone.and_then(|record| Some(record.to.as_ref()?.parse()));
+    let is_set_back =
+        undone.is_some() && target != undone && target == operation.return_to().map(str::parse);
     let (reason, what) = match request.to() {
+        None if is_set_back => return,
         Some(to) if operation.is_automatic() || target == Some(to.parse()) => return,
         Some(to) if operation.undoes().is_some() => (Reason::RolledBack, to),
         Some(to) => (Reason::ExplicitUpgrade, to),

@@ -11,7 +11,7 @@ pub use self::manifests::AppliedManifests;
 
 use ichor_api::kubernetes::{KubernetesReason, KubernetesStep};
 use ichor_api::obstacle::Obstacle;
-use ichor_api::operation::OperationPhase::{self, Complete, Failed, Paused, Pending};
+use ichor_api::operation::OperationPhase::{self, Failed, Paused, Pending};
 use ichor_api::operation::TalosOperationStatus;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_fleet::requests;
@@ -88,7 +88,7 @@ pub async fn advance(
         ),
         (_, Err(error)) => (Failed, error.to_string()),
         (Some(cluster), _) if skips::is_superseded(operation, cluster) => (
-            Complete,
+            OperationPhase::Canceled,
             "the upgrade ended early, because it is held or its target has changed".to_owned(),
         ),
         (Some(cluster), Ok(version)) => {
@@ -120,7 +120,7 @@ pub async fn advance(
     write(&ctx.client, operation, |status| {
         // A machine that has finished an earlier step still has the old kubelet.
         let step = status.kubernetes.as_ref().map(|own| own.step);
-        if phase == Complete
+        if phase == OperationPhase::Canceled
             && matches!(
                 step,
                 Some(KubernetesStep::ApiServer | KubernetesStep::Controllers)

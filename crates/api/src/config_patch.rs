@@ -160,6 +160,9 @@ pub struct TalosConfigPatchStatus {
     /// The `metadata.resourceVersion` of the Secret in `spec.patchFrom` that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_secret_version: Option<String>,
+    /// The last edit of the patch or of its Secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub change: Option<crate::history::PatchChange>,
     /// Set if an earlier release of Ichor did not apply the patch as this release reads it. Machines keep their values until you change the spec.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inactive: Option<crate::migration::InactivePatch>,

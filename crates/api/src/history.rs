@@ -70,6 +70,52 @@ fn unvalidated_list(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
     schemars::json_schema!({"type": "array", "items": item})
 }
 
+/// The versions and extensions that an operation changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TalosChange {
+    /// The lowest version that the selected machines ran.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// For a rollback, the lowest version that the machines return to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
+    /// Describes the system extensions that an upgrade changes, such as `add iscsi-tools`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extensions: Option<String>,
+}
+
+/// The last edit of a patch or of its Secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PatchChange {
+    /// The `metadata.generation` of the patch.
+    pub generation: i64,
+    /// The `metadata.resourceVersion` of the Secret, if an edit of the Secret began the change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_version: Option<String>,
+    /// When the agent saw the edit.
+    pub started_at: Time,
+    /// The settings that the edit adds, changes or removes. Absent if no agent ran during the edit.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
+    /// Digests of the spec after the edit and, if known, before the edit.
+    pub specs: Vec<String>,
+    /// Whether the edit restores the spec that the patch had before its previous edit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reverts: bool,
+}
+
+/// The last join of a machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct JoinRecord {
+    /// When the agent began the join.
+    pub started_at: Time,
+    /// When the machine had joined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finished_at: Option<Time>,
+}
+
 /// One change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -104,6 +150,12 @@ pub struct ChangeRecord {
     /// The name of the change that this operation undoes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undoes: Option<String>,
+    /// The ID of the earlier change of the same patch that this change undoes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reverts: Option<String>,
+    /// The settings that the change of a patch adds, changes or removes. A long list is truncated, and then ends with `...`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
     /// The machines that the change has reached. An operation lists the finished ones first. A long list is truncated, and then ends with `...`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<String>,
@@ -143,6 +195,8 @@ impl ChangeRecord {
             extensions: None,
             before: None,
             undoes: None,
+            reverts: None,
+            paths: Vec::new(),
             machines: Vec::new(),
             done: 0,
             total: 0,
@@ -151,6 +205,11 @@ impl ChangeRecord {
             cause: None,
             actions: Vec::new(),
         }
+    }
+
+    /// Whether the change edits or deletes a patch.
+    pub fn is_patch(&self) -> bool {
+        matches!(self.type_, ChangeType::Patch | ChangeType::PatchDeletion)
     }
 }
 

@@ -568,6 +568,9 @@ pub struct TalosMachineStatus {
     /// The state of the machine before its last reboot, upgrade or configuration change. Removed after five minutes without a loss, except that its workloads stay until the rollout ends, and its changed settings until the next healthy boot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Box<crate::recovery::Recovery>>,
+    /// The last join that Ichor ran on the machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_join: Option<Box<crate::history::JoinRecord>>,
     /// The check that blocks the machine's next configuration change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configuration_obstacle: Option<Box<crate::obstacle::Obstacle>>,

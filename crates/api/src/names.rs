@@ -74,6 +74,8 @@ pub const RETURN_TO: &str = "ichor.maesh.dev/return-to";
 /// Annotation on a TalosOperation or TalosConfigPatch: the upgrade or the commit that it undoes. `undo` sets it.
 /// Immutable on an operation.
 pub const UNDOES: &str = "ichor.maesh.dev/undoes";
+/// Annotation on a TalosOperation: the name of the operation before it in the same upgrade. The agent sets it.
+pub const PARENT: &str = "ichor.maesh.dev/parent";
 /// Annotation on a TalosOperation: skips a machine whose reboot would apply no configuration change. `reboot
 /// --pending` sets it to `true`.
 pub const ONLY_PENDING: &str = "ichor.maesh.dev/only-pending";

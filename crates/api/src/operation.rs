@@ -301,6 +301,8 @@ words! {
         Complete,
         /// Failed, and not retried.
         Failed,
+        /// Stopped before it finished, by a user, an undo or a new target. No action is needed.
+        Canceled,
         /// A value of a newer release.
         #[serde(other)]
         #[schemars(skip)]
@@ -392,7 +394,7 @@ impl OperationAdmission {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TalosOperationStatus {
-    /// The condition `Progressing`, and `Complete` or `Failed` after the operation has ended.
+    /// The condition `Progressing`, and `Complete`, `Failed` or `Canceled` after the operation has ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -436,6 +438,9 @@ pub struct TalosOperationStatus {
     /// What the webhook recorded when it admitted the operation. An operation that requires the RBAC verb `override` does not start without this record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admission: Option<OperationAdmission>,
+    /// What a Talos upgrade or a rollback changes, recorded when its machines are selected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub talos: Option<Box<crate::history::TalosChange>>,
     /// The progress of a Kubernetes upgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<crate::kubernetes::KubernetesProgress>,
@@ -488,7 +493,7 @@ impl TalosOperationSpec {
 impl OperationPhase {
     /// Whether the phase is final.
     pub fn is_over(self) -> bool {
-        matches!(self, Self::Complete | Self::Failed)
+        matches!(self, Self::Complete | Self::Failed | Self::Canceled)
     }
 }
 

@@ -134,7 +134,7 @@ table! {
     Fine =>
         Healthy AllHealthy Applied VersionsMatch Verified Acknowledged AcceptsPods Cordoned Tainted
         KubeletReady StaticPodsReady StableControlPlaneCount TalosRules
-        Complete Skipped UnderPressure VersionChanged SchematicChanged ExtensionsLost Member Node;
+        Complete Canceled Skipped UnderPressure VersionChanged SchematicChanged ExtensionsLost Member Node;
     // These explain a trial, whose result `ConfigApplied` reports.
     Fine =>
         ComponentUnhealthy HealthUnknown NameServersFailed TimeServersFailed PodNetworkFailed
@@ -295,6 +295,7 @@ impl From<OperationPhase> for Reason {
             OperationPhase::Paused => Self::Paused,
             OperationPhase::Complete => Self::Complete,
             OperationPhase::Failed => Self::Failed,
+            OperationPhase::Canceled => Self::Canceled,
         }
     }
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::common::find_condition;
 use crate::conditions::{ClusterReason, HEALTHY, READY, RESTORED, RestoredReason};
+use crate::reason::Reason;
 
 /// The last recorded state of the control planes. An etcd snapshot contains this record, so after
 /// a restore the record no longer matches the machines.
@@ -102,6 +103,23 @@ impl crate::TalosCluster {
     /// The token that releases work held after a restore, while there is such a hold.
     pub fn restore_hold(&self) -> Option<&str> {
         self.restore_detection()?.hold.as_deref()
+    }
+
+    /// The reason of the condition `Restored` during a hold. Only `Restored` means that Ichor saw a restore.
+    pub fn restore_reason(&self) -> Reason {
+        match self.condition(RESTORED).map(|condition| condition.reason) {
+            None | Some(Reason::RaftIndexDecreased | Reason::Acknowledged) => Reason::Restored,
+            Some(outage) => outage,
+        }
+    }
+
+    /// The cause of that hold, as a clause that can follow "because".
+    pub fn restore_cause(&self) -> &'static str {
+        match self.restore_reason() {
+            Reason::AllControlPlanesRebooted => "all control planes have rebooted",
+            Reason::ControlPlanesUnreachable => "the agent reaches no control plane",
+            _ => "etcd was restored",
+        }
     }
 
     /// The IDs of the etcd members that a restore left behind. Empty until an administrator has

@@ -193,6 +193,9 @@ pub struct UpgradeStatus {
     /// The TalosOperation that is running, or whose failure stops the upgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
+    /// The last TalosOperation of the unfinished upgrade, which becomes the parent of the next one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
     /// Set while automatic upgrades wait for a new target or for `kubectl ichor resume tcl/NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<UpgradeHold>,
@@ -464,6 +467,11 @@ impl TalosCluster {
 }
 
 impl TalosMachine {
+    /// Whether the machine is healthy, including the pods of a control plane.
+    pub fn is_serving(&self) -> bool {
+        self.is(crate::conditions::READY) && self.unready_control_plane().is_none()
+    }
+
     /// The value of `status.installer`.
     pub fn installer_facts(&self) -> Option<&InstallerFacts> {
         self.status.as_ref()?.installer.as_ref()

@@ -379,6 +379,10 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
             ),
         Subject::Cluster => advisor.cluster(reason),
         Subject::Machine(machine) if machine.is_being_deleted() => advisor.removal(machine),
+        Subject::Machine(machine) if let Some(release) = findings::undone_release(machine, group) => advisor.run(
+            format!("The machine boots {release} and accepts pods, and does not return automatically. After you power the machine on, return it, which requires the RBAC verb override:"),
+            ichor("undo", &format!("tcl/{}", group.name)),
+        ),
         Subject::Machine(machine) if is_off(machine) => {
             Advice::note("No action is needed. The machine catches up when it is powered on.")
         }

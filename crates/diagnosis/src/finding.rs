@@ -119,6 +119,14 @@ impl Finding<'_> {
         self
     }
 
+    pub(crate) fn is_restore_hold(&self) -> bool {
+        use Reason::{AllControlPlanesRebooted, ControlPlanesUnreachable, Restored};
+        matches!(
+            self.on.reason,
+            Restored | AllControlPlanesRebooted | ControlPlanesUnreachable
+        )
+    }
+
     /// Whether this is the hold after an etcd restore, or work that it holds.
     pub fn is_held(&self, group: &Group<'_>) -> bool {
         let holds = |kind, machine: &TalosMachine| {
@@ -126,7 +134,7 @@ impl Finding<'_> {
             held.any(|work| work.kind == kind && work.name == name_of(&machine.metadata))
         };
         match self.subject {
-            _ if self.on.reason == Reason::Restored => true,
+            _ if self.is_restore_hold() => true,
             Subject::Configuration(machine) => {
                 self.on.moving && holds(HeldWorkKind::Configuration, machine)
             }

@@ -22,7 +22,7 @@ pub use self::machine::{
     awaiting_power_on, configuration, control_plane, damage, is_joining, join, since, unready,
     unreported_by,
 };
-pub(crate) use self::machine::{gated_configuration, removal};
+pub(crate) use self::machine::{gated_configuration, removal, undone_release};
 pub use self::upgrade::upgrade_plan;
 use crate::age::Clock;
 use crate::objects::name_of;
@@ -35,7 +35,10 @@ pub fn all<'a>(group: &Group<'a>, clock: Clock) -> Vec<Finding<'a>> {
     let mut found = Vec::from_iter(agent(group, clock));
     found.extend(matters(group));
     let patches = group.patches.iter();
-    found.extend(patches.filter_map(|p| patch::unusable(p, group)));
+    let blocked: Vec<_> = patches
+        .filter_map(|p| patch::blocked(p, &found, group))
+        .collect();
+    found.extend(blocked);
     found
 }
 
@@ -77,7 +80,7 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
             && machine.spec.approved
             && !machine.is(READY)
         {
-            found.push(trouble);
+            found.push(machine::with_undone_release(trouble, machine, group));
             found.extend(machine::refused_repair(machine));
         } else {
             found.extend(control_plane(machine).or_else(|| join(machine)));
@@ -88,6 +91,10 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
     }
     for finding in &mut found {
         finding.on.moving |= expected::of_machine(finding, group);
+        // Held work has one stored reason, whatever caused the hold.
+        if let (Reason::Restored, Some(cluster)) = (finding.on.reason, group.cluster) {
+            finding.on.reason = cluster.restore_reason();
+        }
     }
     found.extend(waits::no_progress(&found, group));
     // These findings cause others, whose commands would not help.

@@ -36,6 +36,8 @@ pub struct Group<'a> {
     pub operations: Vec<&'a TalosOperation>,
     /// The patches that have been read, also of other clusters.
     pub patches: &'a [TalosConfigPatch],
+    /// Whether `patches` is complete. If not, a patch that is missing may still exist.
+    pub has_patches: bool,
     /// The histories that have been read, also of other clusters.
     pub histories: &'a [TalosHistory],
     /// Since when no agent has been the leader, if that is known.

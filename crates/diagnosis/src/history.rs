@@ -27,6 +27,7 @@ pub use self::operations::request;
 pub use self::pace::Pace;
 pub use self::patches::PatchSummary;
 use crate::age::seconds_between;
+use crate::change::Change;
 use crate::objects::name_of;
 use crate::{Finding, Group, State, Subject, findings};
 
@@ -41,35 +42,17 @@ pub const MORE: &str = "...";
 /// A problem is recorded after this many seconds. Drains and restarts often have shorter ones.
 const LASTING: i64 = 60;
 
-/// The present state of a change that is unfinished, or whose machines need action. It is not stored.
-#[derive(Clone, Debug)]
-pub struct Present<'g> {
-    /// The state of the change.
-    pub state: State,
-    /// Why the change is not running.
-    pub cause: Option<Obstacle>,
-    /// The finding that decides the state.
-    pub finding: Option<Finding<'g>>,
-}
+/// The state of a change, why the change is not running, and the finding that decides both.
+type Outlook<'g> = (State, Option<Obstacle>, Option<Finding<'g>>);
 
-impl<'g> Present<'g> {
-    fn blocked(cause: Obstacle, finding: Option<Finding<'g>>) -> Self {
-        Self {
-            state: State::NeedsAction,
-            cause: Some(cause),
-            finding,
-        }
-    }
-}
-
-/// Records what the objects show at `now`, and returns the present states by the ID of their change.
+/// Records what the objects show at `now`, and returns all changes, oldest first.
 /// Without `patches`, their records stay as they are. A second call changes nothing.
 pub fn update<'g>(
     history: &mut TalosHistoryStatus,
     group: &Group<'g>,
     patches: Option<&[PatchSummary]>,
     now: Timestamp,
-) -> BTreeMap<String, Present<'g>> {
+) -> Vec<Change<'g>> {
     let mut log = Log {
         changes: &mut history.changes,
         reached: history.reached.as_ref(),
@@ -90,10 +73,27 @@ pub fn update<'g>(
     for machine in &group.machines {
         log.damage(machine, &history.patches);
     }
-    let present = log.present;
+    let mut present = log.present;
     trim(&mut history.changes);
     images::record(history, group);
-    present
+    let records = history.changes.iter().chain(&history.image_changes);
+    let change = |record: &ChangeRecord| {
+        let idle = record.result.map_or(State::Waiting, |_| State::Done);
+        let (state, wait, finding) = present.remove(&record.id).unwrap_or((idle, None, None));
+        let mut operations = group.operations.iter().copied();
+        Change {
+            namespace: group.namespace,
+            cluster: group.name,
+            record: record.clone(),
+            state,
+            wait,
+            finding,
+            operation: operations.find(|o| operations::id(o) == Some(&record.id)),
+        }
+    };
+    let mut changes: Vec<_> = records.map(change).collect();
+    changes.sort_by_key(|change| change.record.started_at.0);
+    changes
 }
 
 /// Whether the change has reached `machine`, or may have because its list is truncated.
@@ -110,7 +110,7 @@ struct Log<'a, 'g> {
     group: &'a Group<'g>,
     findings: Vec<Finding<'g>>,
     now: Time,
-    present: BTreeMap<String, Present<'g>>,
+    present: BTreeMap<String, Outlook<'g>>,
 }
 
 impl<'g> Log<'_, 'g> {
@@ -161,7 +161,7 @@ impl<'g> Log<'_, 'g> {
     }
 
     /// The state that the most important of `findings` gives a change.
-    fn assess(&self, findings: &[Finding<'g>]) -> Present<'g> {
+    fn assess(&self, findings: &[Finding<'g>]) -> Outlook<'g> {
         let first = findings
             .iter()
             .min_by_key(|finding| finding.state(self.group));
@@ -169,20 +169,15 @@ impl<'g> Log<'_, 'g> {
         let cause = first
             .filter(|own| state != State::Running && own.on.reason != Reason::Waiting)
             .map(|finding| self.cause(finding));
-        Present {
-            state,
-            cause,
-            finding: first.cloned(),
-        }
+        (state, cause, first.cloned())
     }
 
     /// Stores an unfinished change.
-    fn follow(&mut self, mut change: ChangeRecord, present: Present<'g>) -> bool {
-        if let Some(cause) = present.cause.clone() {
-            let state = present.state;
+    fn follow(&mut self, mut change: ChangeRecord, present: Outlook<'g>) -> bool {
+        if let (state, Some(cause), finding) = present.clone() {
             let reason = cause.reason;
             let is_held = |o: &ichor_api::TalosOperation| o.status.iter().any(|s| s.hold.is_some());
-            let is_lasting = present.finding.iter().all(|finding| {
+            let is_lasting = finding.iter().all(|finding| {
                 matches!(finding.subject, Subject::Operation(o) if is_held(o))
                     || finding.on.since.iter().all(|since| self.has_lasted(since))
             });
@@ -284,9 +279,11 @@ fn bound(change: &mut ChangeRecord) {
         }
     }
     bound_names(&mut change.machines);
+    bound_names(&mut change.paths);
 }
 
-fn bound_names(names: &mut Vec<String>) {
+/// Truncates a list that would make a record large.
+pub fn bound_names(names: &mut Vec<String>) {
     let mut used = 0;
     let is_excess = |name: &String| {
         used += name.len() + 1;

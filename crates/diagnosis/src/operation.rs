@@ -95,6 +95,12 @@ fn overall<'a>(operation: &'a TalosOperation, name: &str) -> Finding<'a> {
         _ if let Some(obstacle) = operation.current_obstacle() => {
             report(obstacle.reason, &obstacle.message).since(&obstacle.since)
         }
+        // The machine's entry has the same message without the machine's name.
+        (_, Some(step))
+            if let Some(entry) = paused_by(operation).and_then(|m| operation.entry(m)) =>
+        {
+            report(step.reason, &entry.message).since(&step.last_transition_time)
+        }
         (_, Some(step)) if !is_starting(operation) => report(step.reason, &step.message)
             .since(&step.last_transition_time)
             .moving(phase == OperationPhase::Running && !step.reason.is_wait()),
@@ -128,7 +134,7 @@ fn stands_out(entry: &OperationMachine) -> bool {
             BlockedReason::of(entry.reason).is_some()
                 || (entry.reason.is_obstacle() && RolloutReason::of(entry.reason).is_none())
         }
-        OperationPhase::Complete | OperationPhase::Failed => false,
+        OperationPhase::Complete | OperationPhase::Failed | OperationPhase::Canceled => false,
     }
 }
 
@@ -196,10 +202,9 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
     found.extend(crate::findings::upgrade::pending(group));
     for operation in &group.operations {
         let name = paused_by(operation).unwrap_or(name_of(&operation.metadata));
-        let mut matter = overall(operation, name);
-        matter.on.message = matter.on.message.replacen(&format!(": {name}:"), ":", 1);
+        let matter = overall(operation, name);
         let is_reported = match operation.phase() {
-            OperationPhase::Complete => false,
+            OperationPhase::Complete | OperationPhase::Canceled => false,
             OperationPhase::Failed if group.cluster.is_some_and(|c| operation.is_superseded(c)) => {
                 false
             }

@@ -2,23 +2,18 @@
 
 use std::collections::HashMap;
 
-use ichor_api::installation::InstallationState;
 use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::upgrade::{Component, UpgradeRequest};
-use ichor_api::{TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_fleet::requests::target;
 use ichor_rules::availability::is_off;
 use ichor_rules::membership::may_be_member;
 use ichor_upgrade::Version;
-use ichor_upgrade::compatibility;
 
-use crate::age::seconds_between;
 use crate::objects::name_of;
 use crate::operation::own_findings;
 use crate::{Group, State};
-
-/// The planner creates the next operation of an upgrade within this many seconds.
-const HANDOVER: i64 = 600;
 
 /// One piece of work on one machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,48 +89,27 @@ impl<'a> Progress<'a> {
 
     /// The progress of `last`, with the operations before it and the hops after it in the same upgrade.
     pub fn whole(last: &'a TalosOperation, group: &Group<'a>) -> Self {
-        let is_current = |operation: &TalosOperation| {
-            let target = operation.planned_for().zip(group.cluster);
-            target.is_some_and(|((component, id), cluster)| id == cluster.target_id(component))
+        let is_current = |cluster: &&TalosCluster| {
+            last.planned_for()
+                .is_some_and(|(component, id)| id == cluster.target_id(component))
         };
-        let Some(cluster) = group.cluster.filter(|_| is_current(last)) else {
+        let Some(cluster) = group.cluster.filter(is_current) else {
             return Self::of(last, group);
         };
-        // After a rollback, the same upgrade starts again.
-        let rollbacks = group
-            .operations
-            .iter()
-            .filter(|o| o.spec.rollback.is_some());
-        let undone = rollbacks
-            .filter_map(|o| o.metadata.creation_timestamp.as_ref())
-            .max();
-        let mut complete = group.operations.clone();
-        complete.retain(|o| {
-            is_current(o)
-                && o.metadata.creation_timestamp.as_ref() >= undone
-                && o.phase() == OperationPhase::Complete
-                && o.metadata.uid != last.metadata.uid
-        });
-        complete.sort_by_key(|o| &o.metadata.creation_timestamp);
-        let mut chain = vec![last];
-        for earlier in complete.iter().rev() {
-            let ended = earlier.status.as_ref().and_then(|s| s.finished_at.as_ref());
-            let gap = ended.zip(chain[0].metadata.creation_timestamp.as_ref());
-            if gap.is_some_and(|(ended, next)| seconds_between(ended, next.0).abs() <= HANDOVER)
-                && leads_to(earlier, chain[0])
-            {
-                chain.insert(0, earlier);
-            }
-        }
+        let parent = |child: &&TalosOperation| {
+            let name = child.annotation(names::PARENT)?;
+            let mut operations = group.operations.iter().copied();
+            operations.find(|o| name_of(&o.metadata) == name)
+        };
+        // A user can edit the annotation, and so create a cycle.
+        let chain = std::iter::successors(Some(last), parent).take(group.operations.len().max(1));
+        let chain: Vec<_> = chain.collect();
         let mut progress = Self::default();
-        for operation in chain {
+        for operation in chain.iter().rev() {
             progress.add(operation, group);
         }
         for hop in ichor_upgrade::plan(cluster, group.machines.iter().copied()).hops {
-            let mut requests = complete
-                .iter()
-                .chain([&last])
-                .filter_map(|o| o.upgrade_request());
+            let mut requests = chain.iter().filter_map(|o| o.upgrade_request());
             if requests.any(|own| {
                 own.component() == hop.component
                     && own.to().and_then(version_of).as_ref() == Some(&hop.to)
@@ -232,10 +206,15 @@ impl<'a> Progress<'a> {
             let finding = findings
                 .iter()
                 .find(|finding| finding.on.name == entry.name);
+            let begun = entry.started_at.as_ref().and(group.machine(&entry.name));
+            let loss = begun.and_then(crate::findings::damage);
             let stage = match entry.phase {
                 _ if entry.skipped => Stage::Skipped,
                 OperationPhase::Complete => Stage::In(State::Done),
                 OperationPhase::Failed => Stage::In(State::NeedsAction),
+                _ if loss.is_some_and(|loss| loss.needs_action(group)) => {
+                    Stage::In(State::NeedsAction)
+                }
                 _ => Stage::In(finding.map_or(State::Waiting, |finding| finding.state(group))),
             };
             Step {
@@ -324,81 +303,28 @@ pub fn running_versions(
     counts
 }
 
-/// The old and the new version of an upgrade or rollback, as far as the machines still tell them.
+/// The lowest of some versions or installer images.
+pub fn lowest_version<'t>(all: impl Iterator<Item = &'t str>) -> Option<String> {
+    all.filter_map(version_of).min().map(|v| v.to_string())
+}
+
+/// The old and the new version of an upgrade or rollback.
 pub fn versions(operation: &TalosOperation, group: &Group<'_>) -> (Option<String>, Option<String>) {
     let Some(request) = operation.upgrade_request() else {
         return (None, None);
     };
-    let is_open = !operation.phase().is_over();
-    let machines = operation
-        .entries()
-        .iter()
-        .filter(|entry| !entry.skipped)
-        .filter_map(|entry| group.machine(&entry.name));
-    let (old, new): (Vec<_>, Vec<_>) = machines
-        .map(|machine| match machine.installation() {
-            Some(own) if Some(&own.operation_uid) == operation.metadata.uid.as_ref() => {
-                let old = match own.state {
-                    InstallationState::Booted if own.rollback => machine
-                        .status
-                        .as_ref()
-                        .and_then(|s| s.previous_talos_version.as_deref()),
-                    InstallationState::Booted => own.previous_image.as_deref(),
-                    _ => machine.talos_version(),
-                };
-                (old, Some(own.image.as_str()))
-            }
-            last if is_open => (
-                machine.talos_version(),
-                last.and_then(|last| last.rollback_image()),
-            ),
-            _ => (None, None),
-        })
-        .unzip();
-    let lowest = |all: Vec<Option<&str>>| all.into_iter().flatten().filter_map(version_of).min();
-    let running = || {
-        let target = operation
-            .spec
-            .upgrade
-            .as_ref()
-            .and_then(|u| u.target.as_ref());
-        let included = members(group).filter(|m| match target {
-            Some(target) => target.includes(m),
-            None => group.cluster.is_none_or(|c| c.pinned_version(m).is_none()),
-        });
-        let versions = included.map(|m| running_version(m, request.component()));
-        lowest(versions.collect()).filter(|_| is_open)
-    };
-    let from = match request.component() {
-        Component::Talos if operation.entries().is_empty() && operation.is_automatic() => running(),
-        Component::Talos => lowest(old),
-        Component::Kubernetes => {
-            let recorded = operation
-                .status
-                .as_ref()
-                .and_then(|s| version_of(&s.kubernetes.as_ref()?.from));
-            recorded.or_else(running)
-        }
-    };
+    let status = operation.status.as_ref();
+    let talos = status.and_then(|s| s.talos.as_deref());
+    let kubernetes = status.and_then(|s| Some(s.kubernetes.as_ref()?.from.as_str()));
+    let recorded = talos.and_then(|talos| talos.from.as_deref()).or(kubernetes);
+    // The agent records the old version only when the operation begins.
+    let running = members(group).filter(|m| {
+        let is_pinned = group.cluster.is_some_and(|c| c.pinned_version(m).is_some());
+        !operation.phase().is_over() && target(operation).map_or(!is_pinned, |t| t.includes(m))
+    });
+    let running = running.filter_map(|m| running_version(m, request.component()));
+    let from = lowest_version(recorded.into_iter()).or_else(|| lowest_version(running));
     let to = request.to().or(operation.return_to());
-    let to = to.map_or_else(|| lowest(new), version_of);
-    (from.map(|v| v.to_string()), to.map(|v| v.to_string()))
-}
-
-/// The extensions that an automatic upgrade has yet to change, such as `add iscsi-tools`.
-pub fn extensions(operation: &TalosOperation, group: &Group<'_>) -> Option<String> {
-    let (cluster, (_, target)) = group.cluster.zip(operation.planned_for())?;
-    let is_current = operation.installs_talos() && target == cluster.target_id(Component::Talos);
-    is_current.then(|| ichor_upgrade::extensions::request(cluster, members(group)))?
-}
-
-/// In one upgrade, Kubernetes comes before Talos only to reach a version that the new Talos supports.
-fn leads_to(earlier: &TalosOperation, next: &TalosOperation) -> bool {
-    let (Some(kubernetes), Some(UpgradeRequest::Talos(talos))) =
-        (earlier.kubernetes_target(), next.upgrade_request())
-    else {
-        return true;
-    };
-    let oldest = version_of(talos).map(|talos| compatibility::kubernetes(talos.minor()).0);
-    version_of(kubernetes).map(|version| version.minor()) == oldest
+    let to = to.or(talos.and_then(|talos| talos.to.as_deref()));
+    (from, lowest_version(to.into_iter()))
 }

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use ichor_api::TalosOperation;
 use ichor_api::reason::{Class, Reason};
 use serde::Serialize;
 
-use crate::operation::{action, own_findings};
+use crate::operation::action;
 use crate::{Finding, Group, Subject};
 
 /// The state of a change. The state that matters most sorts first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum State {
-    /// The change does not continue until a person acts, or has damaged a machine.
+    /// The change does not continue until a person acts, or has caused a lasting loss.
     NeedsAction,
     /// A person has paused the change.
     Paused,
@@ -26,17 +25,6 @@ pub enum State {
 }
 
 impl State {
-    /// The state of an operation, according to its own status.
-    pub fn of(operation: &TalosOperation, group: &Group<'_>) -> Self {
-        if operation.phase().is_over() {
-            return Self::Done;
-        }
-        let states = own_findings(operation)
-            .into_iter()
-            .map(|own| own.state(group));
-        states.min().unwrap_or(Self::Waiting)
-    }
-
     /// The state as it is printed.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -55,9 +43,11 @@ impl Finding<'_> {
         let reason = self.on.reason;
         let runs = reason.class(Duration::ZERO) == Class::Progressing;
         match reason {
-            _ if self.is_urgent(group) => State::NeedsAction,
+            _ if self.needs_action(group) => State::NeedsAction,
             Reason::RolloutPaused | Reason::RolloutHeld | Reason::ObserveMode => State::Paused,
-            Reason::Failed | Reason::RolloutCanceled | Reason::NotWiped => State::Done,
+            Reason::Failed | Reason::Canceled | Reason::RolloutCanceled | Reason::NotWiped => {
+                State::Done
+            }
             Reason::PoweredOff if matches!(self.subject, Subject::Operation(_)) => State::Done,
             Reason::Pending => State::Waiting,
             Reason::Waiting

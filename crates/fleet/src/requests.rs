@@ -148,7 +148,7 @@ pub(crate) fn states<'o>(
             proves: entry.finished_at.as_ref() > last_skip,
             delaying: is_delaying(entry.finished_at.as_ref(), delay, now),
         },
-        OperationPhase::Failed | OperationPhase::Paused => State::Failed,
+        OperationPhase::Failed | OperationPhase::Canceled | OperationPhase::Paused => State::Failed,
         _ if is_sending(entry) => State::Sending,
         _ if entry.recovered_at.as_ref().is_some_and(is_overdue) => State::Stalled,
         _ if entry.recovered_at.is_some() => State::Recovering,

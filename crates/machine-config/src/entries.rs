@@ -121,6 +121,17 @@ impl Entries {
             .filter(move |entry| seen.insert(*entry))
     }
 
+    /// A hash of each entry's value, by the entry's title.
+    pub fn hashes(&self) -> std::collections::BTreeMap<String, u64> {
+        use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+        let mut hashes = std::collections::BTreeMap::new();
+        for part in &self.parts {
+            let hash = hashes.entry(part.entry.title()).or_default();
+            *hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((*hash, &part.value));
+        }
+        hashes
+    }
+
     /// The number of entries.
     pub fn len(&self) -> usize {
         self.keys().count()

@@ -194,6 +194,33 @@ pub fn compare(record: &mut Recovery, node: &Node, timing: &Timing) {
     attribute(record);
 }
 
+/// How the pods of one DaemonSet on a Node compare with the pod before a change.
+#[derive(Clone, Copy, Debug)]
+pub struct Judged {
+    /// The state of the healthiest pod.
+    pub best: PodState,
+    /// Whether a pod has another revision.
+    pub is_updated: bool,
+}
+
+/// Returns `None` if the DaemonSet of `before` has no pod among `pods`. If the machine `has_rebooted`,
+/// a pod with the same containers still has the status of the earlier boot.
+pub fn judge(
+    before: &AwaitedDaemonSet,
+    pods: &[(AwaitedDaemonSet, PodState)],
+    has_rebooted: bool,
+) -> Option<Judged> {
+    let mut found = pods.iter().filter(|(pod, _)| is_same(pod, before));
+    let states = found.clone().map(|(pod, state)| {
+        let is_stale = has_rebooted && pod.containers == before.containers;
+        if is_stale { PodState::NotReady } else { *state }
+    });
+    Some(Judged {
+        best: states.max()?,
+        is_updated: found.any(|(pod, _)| pod.revision != before.revision),
+    })
+}
+
 fn daemon_set_loss(
     set: &AwaitedDaemonSet,
     record: &Recovery,
@@ -202,19 +229,16 @@ fn daemon_set_loss(
 ) -> Option<Loss> {
     let name = full_name(set);
     let known = record.loss(LossKind::DaemonSet, &name);
-    let own = || node.pods.iter().filter(|(pod, _)| is_same(pod, set));
-    let is_lost = match (own().map(|(_, state)| *state).max(), known) {
+    let is_lost = match (judge(set, &node.pods, false), known) {
         // A pod is also absent for a moment whenever it is replaced.
         (None, _) => {
             let mut loss = known?.clone();
             let since = loss.absent_since.get_or_insert(timing.now.clone());
             return (age(since, timing.now.0) < timing.grace).then_some(loss);
         }
-        (Some(best), Some(_)) => best != PodState::Steady,
+        (Some(pods), Some(_)) => pods.best != PodState::Steady,
         // The failure of an updated DaemonSet is not attributed to the machine.
-        (Some(best), None) => {
-            best == PodState::NotReady && own().all(|(pod, _)| pod.revision == set.revision)
-        }
+        (Some(pods), None) => pods.best == PodState::NotReady && !pods.is_updated,
     };
     let message = || format!("the pod of DaemonSet {name} is not Ready");
     is_lost.then(|| record.lose(LossKind::DaemonSet, &name, &message(), &timing.now))

@@ -125,18 +125,21 @@ pub async fn run(
     this.print_result(&operation, created, io).await?;
     let advice = this.quorum_advice().await;
     if args.watch {
-        return follow(session, operation, &this.machines, advice, io).await;
+        return follow(session, operation, advice, io).await;
     }
     io.out_lines(lines(
         &mut Display::default(),
         &operation,
-        &this.machines,
+        &ichor_diagnosis::Group {
+            operations: vec![&operation],
+            ..Default::default()
+        },
         advice,
         &session.format(io),
     ));
     let name = name_of(&operation.metadata);
     match operation.phase() {
-        OperationPhase::Failed => return Ok(exit::ERROR),
+        OperationPhase::Failed | OperationPhase::Canceled => return Ok(exit::ERROR),
         OperationPhase::Complete => {}
         _ => submit::suggest_next(name, io),
     }

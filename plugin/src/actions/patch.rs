@@ -18,9 +18,7 @@ use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::config::patch::Report;
-use crate::view::history::Timeline;
-use crate::watch::explain::Topic;
-use crate::watch::store::Select;
+use crate::watch::store::{Select, Store};
 use crate::watch::{Frame, Watch};
 
 pub async fn get(session: &Session, name: &str) -> Result<TalosConfigPatch, Error> {
@@ -77,15 +75,10 @@ pub async fn show(
     let has_warned = warn_if_stale(session, &objects.machines, io).await
         | warn_if_reverted(session, name_of(&patch.metadata), &group, io);
     if view == (View::Status { watch: true }) {
-        return Box::pin(watch(session, patch, &objects.machines, io)).await;
+        return Box::pin(watch(session, patch, objects, io)).await;
     }
-    let (format, here) = (session.format(io), session.here());
-    let patches = objects.has_patches.then_some(group.patches);
-    let timeline = Timeline::of(&group, patches, format.clock);
-    let mut report = Report::new(patch, &objects.machines, &here);
-    if let Some(present) = timeline.present(patch) {
-        report.add_state(present, &group, &format);
-    }
+    let format = session.format(io);
+    let report = Report::new(patch, &objects.machines, &group, &format);
     let needs_attention = has_warned || report.needs_attention;
     match io.output {
         Some(form) if view == View::Why => {
@@ -105,30 +98,30 @@ pub async fn show(
 async fn watch(
     session: &Session,
     patch: &TalosConfigPatch,
-    machines: &[TalosMachine],
+    objects: Objects,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let (name, namespace) = (name_of(&patch.metadata), &session.namespace);
-    let here = session.given.at(namespace);
+    let (name, cluster) = (name_of(&patch.metadata), &patch.spec.cluster_ref.name);
     output::only(io.output, &output::TABLES, "status --watch")?;
     let form = io.document_format();
-    // The patch's status does not change when a machine has a loss.
-    let topic = form
-        .is_none()
-        .then(|| Topic::cluster(&patch.spec.cluster_ref.name));
-    let watch =
-        Watch::new(session, Objects::default()).required::<TalosConfigPatch>(Select::Name(name));
-    let followed = watch.follow(io, |store, format| {
-        let current = store.objects.patches.first();
-        let frame = match (current.map(|p| Report::new(p, machines, &here)), form) {
+    let watch = Watch::new(session, objects)
+        .required::<TalosConfigPatch>(Select::Name(name))
+        .optional::<TalosCluster>(Select::Name(cluster))
+        .optional::<TalosMachine>(Select::Cluster(cluster));
+    let followed = watch.follow(io, |Store { objects, .. }, format| {
+        let group = objects.cluster(Some(cluster));
+        let current = objects
+            .patches
+            .iter()
+            .find(|p| name_of(&p.metadata) == name);
+        let report = current.map(|p| Report::new(p, &objects.machines, &group, format));
+        let frame = match (report, form) {
             (Some(report), Some(form)) => Frame::document(form, &report),
             (Some(report), None) => Frame::lines(report.lines(true, format)),
             (None, Some(_)) => Frame::default(),
             (None, None) => Frame::lines([format!("TalosConfigPatch {name} was deleted.")]),
         };
-        frame
-            .explaining(topic.clone())
-            .ending(current.is_none().then_some(exit::DONE))
+        frame.ending(current.is_none().then_some(exit::DONE))
     });
     followed.await
 }

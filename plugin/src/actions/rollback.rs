@@ -125,20 +125,22 @@ pub async fn warn_of_waits(
 ) {
     ignored.preview(session, cluster, &mut request);
     let plans = async {
-        let snapshot = Snapshot::read(session, name_of(&cluster.metadata)).await?;
+        let mut snapshot = Snapshot::read(session, name_of(&cluster.metadata)).await?;
+        let is_canceled =
+            |o: &TalosOperation| canceled.iter().any(|c| c.metadata.uid == o.metadata.uid);
+        snapshot.operations.retain(|o| !is_canceled(o));
         rollout::plans(session, &snapshot, machines, &request).await
     };
     let Ok(mut plans) = tokio::time::timeout(gather::PATIENCE, Box::pin(plans)).await else {
         return io.note("Not checked: downtime and what may block the rollback, for lack of time");
     };
     // An upgrade that is about to be canceled releases the lock.
-    for plan in plans.iter_mut().flatten() {
-        let is_ending = |message: &str| {
-            canceled
-                .iter()
-                .any(|o| message.contains(name_of(&o.metadata)))
-        };
-        plan.checks.retain(|check| !is_ending(&check.message));
+    let mut entries = canceled.iter().flat_map(TalosOperation::entries);
+    if entries.any(|entry| entry.started_at.is_some() && !entry.phase.is_over()) {
+        for plan in plans.iter_mut().flatten() {
+            plan.checks
+                .retain(|check| check.rule != ichor_rules::Rule::Lock);
+        }
     }
     let downtime = plans.iter().flatten().filter_map(|p| p.downtime.clone());
     for line in downtime.chain(render::warnings("rollback", plans.as_deref())) {

@@ -5,8 +5,9 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use ichor_api::start::{Inputs, Start};
-use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation, names};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_diagnosis::findings::patch;
+use ichor_diagnosis::holds::Holder;
 use ichor_diagnosis::objects::is_paused_by_user;
 use ichor_text::printable;
 use kube::api::ObjectMeta;
@@ -63,9 +64,7 @@ impl Scope {
     pub fn check(&self) -> Result<(), Error> {
         let name = name_of(&self.cluster.metadata);
         let cause = match &self.cluster {
-            cluster if cluster.restore_hold().is_some() => {
-                "holds its work after a possible etcd restore"
-            }
+            cluster if cluster.restore_hold().is_some() => "holds all work",
             cluster if cluster.is_observed() => "is in Observe mode",
             _ => return Ok(()),
         };
@@ -188,10 +187,8 @@ impl WithPatch {
 }
 
 pub fn check_unpaused(operation: &TalosOperation) -> Result<(), Error> {
-    let hold = operation.status.as_ref().and_then(|s| s.hold.as_deref());
-    if !is_paused_by_user(operation)
-        && (hold.is_none() || hold == operation.annotation(names::RESUME))
-    {
+    let holds = Holder::Operation(operation).holds();
+    if !is_paused_by_user(operation) && holds.iter().all(|hold| hold.is_released) {
         return Ok(());
     }
     let name = name_of(&operation.metadata);

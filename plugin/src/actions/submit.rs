@@ -103,17 +103,10 @@ impl Submission<'_> {
             return Ok(exit::DONE);
         }
         if self.watch {
-            return Box::pin(operation::follow(
-                session,
-                operation,
-                self.machines,
-                None,
-                io,
-            ))
-            .await;
+            return Box::pin(operation::follow(session, operation, None, io)).await;
         }
         let operation = operation::first_report(session, operation).await;
-        print(session, &operation, self.machines, Display::default(), io).await;
+        print(session, &operation, Display::default(), io).await;
         if !operation.phase().is_over() {
             suggest_next(&name, io);
         }

@@ -34,7 +34,7 @@ pub async fn submit(
             let reasons: BTreeSet<_> = preview.plan.blockers.iter().map(|b| b.reason).collect();
             let blocked = Error::blocked(
                 false,
-                reasons.into_iter().map(Into::into).collect(),
+                reasons.into_iter().collect(),
                 preview.lines(false).join("\n"),
             );
             output::blocked(io, &blocked);

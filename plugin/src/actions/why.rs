@@ -14,7 +14,6 @@ use crate::ui::error::{Error, exit};
 use crate::ui::format::Format;
 use crate::ui::io::Io;
 use crate::ui::output;
-use crate::view::history::Timeline;
 use crate::view::status::is_under_pressure;
 use crate::view::why;
 
@@ -89,8 +88,9 @@ pub async fn run(
         };
         if let Some(operation) = named {
             // Such as a loss of which the operation is a possible cause.
-            let timeline = Timeline::of(&group, None, format.clock);
-            let cause = timeline.present(operation).and_then(|p| p.finding.clone());
+            let cause = group
+                .change_of(operation, format.clock.now)
+                .and_then(|c| c.finding);
             if !matters.iter().any(|matter| matter.is_urgent(&group)) {
                 matters.extend(cause.filter(|cause| cause.is_urgent(&group)));
             }

@@ -11,7 +11,6 @@ use crate::args::parse::{parse_machine, parse_machine_or_node};
 use crate::client::flags::parse_timeout;
 use crate::commands::drain::DrainArgs;
 use crate::commands::plan::{PlanAction, PlanArgs};
-use crate::commands::resume::{Target, parse_resume_target};
 
 #[test]
 fn the_command_line_is_well_formed() {
@@ -201,15 +200,4 @@ fn shorthands_are_accepted() {
     for help in ["x help", "x help remove", "x --version"] {
         assert_eq!(parse(help).unwrap_err().exit_code(), 0, "{help}");
     }
-}
-
-#[test]
-fn resume_selects_a_cluster_only_by_its_kind() {
-    for text in ["tcl/a", "TalosCluster/a", "talosclusters.ichor.maesh.dev/a"] {
-        assert_eq!(parse_resume_target(text), Ok(Target::Cluster("a".into())));
-    }
-    for text in ["a", "tm/a", "talosoperation.ichor.maesh.dev/a"] {
-        assert_eq!(parse_resume_target(text), Ok(Target::Work("a".into())));
-    }
-    assert!(parse_resume_target("pod/a").is_err());
 }

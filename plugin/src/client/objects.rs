@@ -83,15 +83,18 @@ impl Objects {
             resources::machines(session, namespace, cluster),
             resources::operations(session, namespace),
         );
-        let (patches, histories) = match ichor_diagnosis::findings::damage(machine) {
-            Some(_) => tokio::join!(
+        let is_damaged = ichor_diagnosis::findings::damage(machine).is_some();
+        let (patches, histories) = if is_damaged {
+            tokio::join!(
                 resources::patches(session, namespace),
                 resources::histories(session, namespace, cluster),
-            ),
-            None => (Ok(Vec::new()), Ok(Vec::new())),
+            )
+        } else {
+            (Ok(Vec::new()), Ok(Vec::new()))
         };
         Self {
             histories: histories.unwrap_or_default(),
+            has_patches: is_damaged && patches.is_ok(),
             patches: patches.unwrap_or_default(),
             is_cluster_unknown: clusters.is_err(),
             clusters: clusters.unwrap_or_default(),
@@ -111,16 +114,25 @@ impl Objects {
         Group {
             is_cluster_unknown: self.is_cluster_unknown && self.clusters.is_empty(),
             patches: &self.patches,
+            has_patches: self.has_patches,
             histories: &self.histories,
             ..group_all(&self.clusters, machines, &self.operations, None).swap_remove(0)
         }
+    }
+
+    /// The objects of the cluster `name`. A role that has only operations gets only those.
+    pub fn cluster(&self, name: Option<&str>) -> Group<'_> {
+        self.groups(name).pop().unwrap_or_else(|| Group {
+            operations: self.operations.iter().collect(),
+            ..Group::default()
+        })
     }
 
     /// The objects of each cluster, or of the cluster `only`.
     pub fn groups(&self, only: Option<&str>) -> Vec<Group<'_>> {
         let mut groups = group_all(&self.clusters, &self.machines, &self.operations, only);
         for group in &mut groups {
-            group.patches = &self.patches;
+            (group.patches, group.has_patches) = (&self.patches, self.has_patches);
             group.histories = &self.histories;
             group.leaderless_since.clone_from(&self.leaderless_since);
         }

@@ -3,11 +3,14 @@
 use clap::Args;
 use clap_complete::ArgValueCompleter;
 use ichor_api::conditions::JOINING;
+use ichor_api::history::ChangeType;
 use ichor_api::{TalosMachine, TalosOperation};
+use ichor_diagnosis::change::{Change, title};
+use ichor_diagnosis::operation::{action, reset_machine};
 use ichor_text::{abridged, printable};
 use serde_json::json;
 
-use crate::actions::changes::{self, Change, Filter, Work};
+use crate::actions::changes::{self, Filter};
 use crate::actions::remove;
 use crate::actions::update::update;
 use crate::actions::write::flow::Call;
@@ -25,7 +28,6 @@ use crate::plan::write::Action;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
-use crate::view::history::title_of;
 use crate::view::rollout::Machines;
 
 /// Cancel an operation, a removal or a join
@@ -47,63 +49,86 @@ pub struct CancelArgs {
 pub async fn run(session: &Session, args: &CancelArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::CHANGES, "cancel")?;
     let filter = Filter::named(session, args.name.as_ref()).await?;
-    let change = Box::pin(find(session, &filter)).await?;
+    let (target, subject) = Box::pin(find(session, filter)).await?;
     let question = format!(
-        "Cancel {} ({}) in namespace {} ({})?",
-        change.argument(),
-        printable(&change.title),
+        "Cancel {} in namespace {} ({})?",
+        printable(&subject),
         session.namespace,
         printable(&session.place)
     );
-    let asks = !args.write.yes && !session.is_dry() && io.is_interactive();
-    match change.work {
-        Work::Patch { .. } => Err(filter.refuse_patch(session, "cancel", &change)),
-        _ if asks && !io.confirm(&question) => Err(Error::declined()),
-        Work::Operation(own) => operation(session, &own, io).await,
-        Work::Join(own) => Box::pin(join(session, &own, args, io)).await,
-        Work::Removal => Box::pin(remove::cancel(session, change.name, io)).await,
+    if !args.write.yes && !session.is_dry() && io.is_interactive() && !io.confirm(&question) {
+        return Err(Error::declined());
+    }
+    match target {
+        Target::Operation(target) => operation(session, &target, io).await,
+        Target::Machine(machine) if machine.is_being_deleted() => {
+            Box::pin(remove::cancel(
+                session,
+                name_of(&machine.metadata).to_owned(),
+                io,
+            ))
+            .await
+        }
+        Target::Machine(machine) => Box::pin(join(session, &machine, args, io)).await,
     }
 }
 
-async fn find(session: &Session, filter: &Filter) -> Result<Change, Error> {
-    // An operation that has ended is dismissed.
-    if let Filter::Object(Found::Operation(named)) = filter {
-        return Ok(Change {
-            cluster: named.spec.cluster_ref.name.clone(),
-            name: name_of(&named.metadata).to_owned(),
-            title: title_of(named, &ichor_diagnosis::Group::default()),
-            work: Work::Operation(named.clone()),
-        });
-    }
-    if let Filter::Object(Found::Machine(machine)) = filter
-        && machine.is_being_deleted()
-    {
-        let name = name_of(&machine.metadata).to_owned();
-        return Ok(Change {
-            cluster: machine.spec.cluster_ref.name.clone(),
-            title: format!("removal of {name}"),
-            name,
-            work: Work::Removal,
-        });
-    }
-    let mut all = filter.changes(session).await?;
+enum Target {
+    Operation(Box<TalosOperation>),
+    Machine(Box<TalosMachine>),
+}
+
+/// The object whose work is canceled, and a description of that work.
+async fn find(session: &Session, filter: Filter) -> Result<(Target, String), Error> {
+    let filter = match filter {
+        // An operation that has ended is dismissed.
+        Filter::Object(Found::Operation(named)) => {
+            let record =
+                ichor_diagnosis::history::request(&named, &ichor_diagnosis::Group::default());
+            let title = record.as_ref().map_or_else(|| action(&named), title);
+            let subject = format!("{} ({title})", name_of(&named.metadata));
+            return Ok((Target::Operation(named), subject));
+        }
+        Filter::Object(Found::Machine(machine)) if machine.is_being_deleted() => {
+            let subject = format!("tm/{0} (removal of {0})", name_of(&machine.metadata));
+            return Ok((Target::Machine(machine), subject));
+        }
+        filter => filter,
+    };
+    let objects = changes::read(session).await?;
+    let mut all = filter.select(session, &objects);
     if let Filter::Object(Found::Machine(_)) = filter {
         let is_wider =
             |o: &TalosOperation| o.entries().len() > 1 || o.kubernetes_target().is_some();
-        changes::prefer(&mut all, |c| {
-            matches!(c.work, Work::Removal | Work::Join(_))
-        });
-        changes::prefer(&mut all, |c| c.operation().is_some_and(|o| !is_wider(o)));
+        changes::prefer(&mut all, |c| c.record.type_ == ChangeType::Join);
+        changes::prefer(&mut all, |c| c.operation.is_some_and(|o| !is_wider(o)));
         // The name of one machine must not cancel the rollout of all.
-        if let Some(Change { name, .. }) = all.iter().find(|c| c.operation().is_some_and(is_wider))
-        {
+        if let Some(wide) = all.iter().find(|c| c.operation.is_some_and(is_wider)) {
+            let name = &wide.record.name;
             return Err(Error::failed(format!(
                 "nothing was canceled, because {name} also changes other machines"
             ))
             .hint("To cancel it on all of them:", ichor("cancel", name)));
         }
     }
-    changes::only(session, "cancel", all, |_| true).await
+    let has_others = all.iter().any(|c| !c.record.is_patch());
+    let applies = |c: &Change<'_>| !has_others || !c.record.is_patch();
+    let change = changes::only(session, "cancel", all, applies).await?;
+    let subject = format!("{} ({})", change.argument(), title(&change.record));
+    let group = objects.cluster(Some(change.cluster));
+    // A running reset is the removal of its machine.
+    let reset = change
+        .operation
+        .and_then(reset_machine)
+        .and_then(|name| group.machine(name));
+    let reset = reset.filter(|machine| machine.is_being_deleted());
+    match (change.operation, reset, group.machine(&change.record.name)) {
+        (Some(operation), None, _) => Ok((Target::Operation(operation.clone().into()), subject)),
+        (_, Some(machine), _) | (_, _, Some(machine)) if !change.record.is_patch() => {
+            Ok((Target::Machine(machine.clone().into()), subject))
+        }
+        _ => Err(filter.refuse_patch(session, "cancel", &change, &objects)),
+    }
 }
 
 async fn operation(

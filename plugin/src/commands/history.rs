@@ -16,7 +16,7 @@ use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::ui::output;
-use crate::view::history::{Timeline, report, table};
+use crate::view::history::{report, table};
 
 /// List recent and unfinished changes, with their results and causes
 #[derive(Args, Clone, Debug)]
@@ -82,17 +82,18 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
     let mut groups = group_all(&clusters, &machines, &operations, None);
     for group in &mut groups {
         group.histories = &stored;
+        (group.patches, group.has_patches) = (patches.as_deref().unwrap_or(&[]), patches.is_some());
     }
-    let timelines: Vec<_> = groups
+    let changes: Vec<_> = groups
         .iter()
-        .map(|group| Timeline::of(group, patches.as_deref(), format.clock))
+        .flat_map(|g| g.changes(format.clock.now))
         .collect();
     let form = io.output.filter(|form| output::DOCUMENTS.contains(form));
     let machine = args
         .name
         .as_ref()
         .and_then(|named| machine_named(named, &machines));
-    let mut entries = report::entries(&clusters, &operations, &timelines);
+    let mut entries = report::entries(&clusters, &operations, &changes);
     entries.retain(|entry| {
         let has_ended = entry.state == State::Done || entry.finished_at.is_some();
         let is_recent = |since: i64| {

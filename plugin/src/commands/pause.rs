@@ -5,10 +5,11 @@ use clap_complete::engine::ArgValueCompleter;
 use ichor_api::operation::OperationPhase;
 use ichor_api::start::Start;
 use ichor_api::{TalosCluster, TalosOperation, names};
+use ichor_diagnosis::change::Change;
 use serde_json::json;
 
 use crate::actions::audit;
-use crate::actions::changes::{self, Change, Filter, Work};
+use crate::actions::changes::{self, Filter};
 use crate::actions::pause::{require_rollout, route, set_paused};
 use crate::args::complete::complete_pause_target;
 use crate::args::examples;
@@ -92,15 +93,17 @@ async fn rollout(session: &Session, filter: Filter) -> Result<TalosOperation, Er
     if let Filter::Object(Found::Operation(operation)) = filter {
         return Ok(*operation);
     }
-    let mut all = filter.changes(session).await?;
-    let is_rollout = |change: &Change| change.operation().is_some_and(is_active_rollout);
+    let objects = changes::read(session).await?;
+    let mut all = filter.select(session, &objects);
+    let is_rollout = |change: &Change<'_>| change.operation.is_some_and(is_active_rollout);
     changes::prefer(&mut all, is_rollout);
-    changes::prefer(&mut all, |change| !change.is_patch());
-    let change = changes::only(session, "pause", all, |c| is_rollout(c) || c.is_patch()).await?;
-    match change.work {
-        Work::Operation(operation) => Ok(*operation),
-        _ => Err(filter.refuse_patch(session, "pause", &change)),
-    }
+    changes::prefer(&mut all, |change| !change.record.is_patch());
+    let change = changes::only(session, "pause", all, |c| {
+        is_rollout(c) || c.record.is_patch()
+    })
+    .await?;
+    let refuse = || filter.refuse_patch(session, "pause", &change, &objects);
+    change.operation.cloned().ok_or_else(refuse)
 }
 
 /// Stops the changes that were started during an earlier pause, which this pause does not edit.

@@ -8,23 +8,25 @@ use ichor_api::TalosOperation;
 use ichor_api::operation::OperationPhase;
 use ichor_api::start::Start;
 use ichor_diagnosis::age::point;
+use ichor_diagnosis::change::{Change, title};
 use ichor_diagnosis::findings::patch;
 use ichor_text::{abridged, printable};
 
 use crate::actions::audit;
-use crate::actions::changes::{self, Change, Filter, Work};
+use crate::actions::changes::{self, Filter};
 use crate::actions::start::{self, LIFETIME, Scope, check_unpaused};
 use crate::args::complete::complete_change;
 use crate::args::examples;
 use crate::args::parse::{parse_lifetime, parse_status_target};
 use crate::args::write::{WatchFlag, WriteFlags};
 use crate::client::kinds::Named;
+use crate::client::objects::Objects;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
 use crate::ui::output;
-use crate::watch::work::Released;
+use crate::watch::work;
 
 /// Start one waiting change now, outside its window
 ///
@@ -51,8 +53,9 @@ pub struct StartArgs {
 pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     output::only(io.output, &output::CHANGES, "start")?;
     io.lines_to_stderr = io.output.is_some();
-    let change = Box::pin(find(session, args)).await?;
-    let (name, operation) = (&change.cluster, change.operation());
+    let objects = changes::read(session).await?;
+    let change = Box::pin(find(session, args, &objects)).await?;
+    let (name, operation) = (change.cluster, change.operation);
     let scope = &Scope::read(session, resources::cluster(session, name).await?).await?;
     let cluster = &scope.cluster;
     scope.check()?;
@@ -64,8 +67,8 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
     let mut listed = Vec::new();
     if let Some(operation) = operation {
         check_unpaused(operation)?;
-        start::require(session, "talosoperations", &change.name).await?;
-        listed.extend(describe(operation, &change.title, scope));
+        start::require(session, "talosoperations", &change.record.name).await?;
+        listed.extend(describe(operation, &title(&change.record), scope));
     }
     if !patches.is_empty() {
         start::require(session, "talosclusters", name).await?;
@@ -96,8 +99,8 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
         io.note(&format!("Warning: only a fix can start, because {cause}"));
     }
     // Only the named patch skips the settle time.
-    if change.is_patch() {
-        marker.settled = vec![change.name.clone()];
+    if change.record.is_patch() {
+        marker.settled = vec![change.record.name.clone()];
     }
     marker.operation = operation.and_then(|own| own.metadata.name.clone());
     let is_dry = session.is_dry();
@@ -128,34 +131,33 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
     };
     let Some(operation) = operation else {
         audit::changed(session, "start", cluster, &line, io).await?;
-        return Released::Patches(name.clone())
-            .follow(session, args.follow.watch, io)
-            .await;
+        return work::patches(session, name, patches, args.follow.watch, io).await;
     };
     marker.uid = operation.metadata.uid.clone().unwrap_or_default();
     marker.operation = None;
     marker.inputs.take_if(|_| !operation.is_automatic());
     resources::patch(session, operation, Start::patch(Some(&marker))).await?;
     audit::changed(session, "start", operation, &line, io).await?;
-    Released::Operation(change.name.clone())
-        .follow(session, args.follow.watch, io)
-        .await
+    work::operation(session, &change.record.name, args.follow.watch, io).await
 }
 
-async fn find(session: &Session, args: &StartArgs) -> Result<Change, Error> {
-    let applies = |change: &Change| match &change.work {
-        Work::Operation(o) => is_active_rollout(o) && (o.is_automatic() || args.ignore_checks),
-        Work::Patch { is_unsent, .. } => *is_unsent,
-        Work::Removal | Work::Join(_) => false,
+async fn find<'a>(
+    session: &Session,
+    args: &StartArgs,
+    objects: &'a Objects,
+) -> Result<Change<'a>, Error> {
+    let applies = |change: &Change<'_>| match change.operation {
+        Some(o) => is_active_rollout(o) && (o.is_automatic() || args.ignore_checks),
+        None => changes::is_unsent(change, &objects.cluster(Some(change.cluster))),
     };
     let mut all = Vec::new();
     // Here a patch takes precedence over another object with its name.
     if let Some(bare) = args.name.as_ref().filter(|named| named.kind.is_none()) {
-        all = Filter::Patch(bare.name.clone()).changes(session).await?;
+        all = Filter::Patch(bare.name.clone()).select(session, objects);
     }
     if all.is_empty() {
         let filter = Filter::named(session, args.name.as_ref()).await?;
-        all = filter.changes(session).await?;
+        all = filter.select(session, objects);
     }
     if args.name.is_some() {
         all.retain(applies);
@@ -163,7 +165,7 @@ async fn find(session: &Session, args: &StartArgs) -> Result<Change, Error> {
     // A cluster's patches start together.
     if all
         .iter()
-        .all(|change| change.is_patch() && applies(change))
+        .all(|change| change.record.is_patch() && applies(change))
     {
         all.dedup_by(|a, b| a.cluster == b.cluster);
     }

@@ -165,7 +165,7 @@ pub async fn plan_in(
         .and_then(|own| super::nodes::last_node(nodes, own));
     let allows_downtime = request.is_some_and(|o| requests::allows_downtime(o, cluster.as_ref()));
     let downtime = allows_downtime.then(|| judge::downtime(&facts)).flatten();
-    checks.extend(last_node.map(Check::from));
+    checks.extend(last_node);
     let governed = belonging(machine, cluster.as_ref()) == Belonging::Governed;
     let touched = !judge::is_unadopted(machine);
     let mut pods = Vec::new();

@@ -212,7 +212,11 @@ fn governed(facts: &Facts<'_>) -> Vec<Check> {
         }
     }
     if machine.is_control_plane() {
-        checks.push(deletion::adopted(name, machine.spec.approved, machine.has_finalizer()).into());
+        checks.push(deletion::adopted(
+            name,
+            machine.spec.approved,
+            machine.has_finalizer(),
+        ));
     }
     checks.push(allow_delete(facts));
     let seen = Seen::of(cluster, facts);
@@ -285,7 +289,6 @@ fn safeguards(
     };
     let mut checks = Vec::new();
     for (safeguard, check) in evaluate(disruption, &gathered) {
-        let check = Check::from(check);
         checks.push(match (safeguard, &seen.too_old) {
             (Safeguard::MemberOwners, Some(_)) => continue,
             (Safeguard::Away, Some(why)) => Check::new(check.rule, Verdict::Wait, why),
@@ -353,7 +356,7 @@ pub fn is_dead(machine: &TalosMachine) -> bool {
 pub fn local_data(machine: &TalosMachine, seen: &local_data::Seen) -> (Check, Vec<String>) {
     let name = name_of(&machine.metadata);
     let accepted = machine.annotation(names::ACCEPT_DATA_LOSS).unwrap_or("");
-    let mut check = Check::from(local_data::local_data(name, seen, accepted));
+    let mut check = local_data::local_data(name, seen, accepted);
     if is_dead(machine) && check.verdict != Verdict::Proceed {
         check.verdict = Verdict::Proceed;
         check.reason = None;
@@ -557,7 +560,7 @@ fn transitioning(facts: &Facts<'_>, seen: &Seen) -> Check {
             format!("cannot determine whether a control plane is joining or leaving: {why}"),
         );
     }
-    check.into()
+    check
 }
 
 impl Lock {

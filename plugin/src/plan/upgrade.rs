@@ -263,9 +263,7 @@ fn holds(
 ) -> Vec<String> {
     let resume = ichor("resume", format_args!("tcl/{}", name_of(&cluster.metadata)));
     let causes = [
-        cluster
-            .restore_hold()
-            .map(|_| "etcd may have been restored"),
+        cluster.restore_hold().map(|_| cluster.restore_cause()),
         cluster
             .holds_upgrade_after_migration()
             .then_some(HOLD_CAUSE),

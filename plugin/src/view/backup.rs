@@ -67,6 +67,7 @@ pub fn progress(operation: &TalosOperation) -> String {
         OperationPhase::Running | OperationPhase::Unknown => "in progress",
         OperationPhase::Complete => "done",
         OperationPhase::Failed => "FAILED",
+        OperationPhase::Canceled => "canceled",
     };
     let message = operation
         .status

@@ -1,11 +1,12 @@
 //! Renders the state of a TalosOperation.
 
+use ichor_api::TalosOperation;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, PROGRESSING};
 use ichor_api::operation::OperationPhase;
 use ichor_api::reason::Reason;
-use ichor_api::{TalosMachine, TalosOperation};
 use ichor_diagnosis::operation::{action, is_starting, single_machine};
+use ichor_diagnosis::progress::Progress;
 use ichor_diagnosis::{Group, State};
 use ichor_text::printable;
 
@@ -35,21 +36,23 @@ fn subject(operation: &TalosOperation) -> &str {
 pub(crate) fn lines(
     display: &mut Display,
     operation: &TalosOperation,
-    machines: &[TalosMachine],
+    group: &Group<'_>,
     quorum_advice: Option<&str>,
     format: &Format,
 ) -> Vec<String> {
-    let group = Group {
-        machines: machines.iter().collect(),
-        ..Group::default()
-    };
     let mut lines = if operation.is_rollout() {
-        display.lines(operation, &group, format)
+        display.lines(operation, &Progress::of(operation, group), group, format)
     } else {
         let state = match operation.phase() {
             OperationPhase::Pending if !has_report(operation) => "waiting for the agent",
             OperationPhase::Failed => "failed",
-            _ => State::of(operation, &group).as_str(),
+            phase if phase.is_over() => State::Done.as_str(),
+            _ => {
+                let change = group.change_of(operation, format.clock.now);
+                change
+                    .map_or(State::Running, |change| change.state)
+                    .as_str()
+            }
         };
         let message = rollout::own_message(operation).map(|message| format!(": {message}"));
         escaped([format!(

@@ -9,15 +9,14 @@ use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::operation::OperationPhase;
 use ichor_api::upgrade::Component;
 use ichor_diagnosis::age::{Clock, about, human, seconds_between};
+use ichor_diagnosis::change::describe;
 use ichor_diagnosis::history::Pace;
 use ichor_diagnosis::operation::action;
 use ichor_diagnosis::progress::{self, Progress, Stage, Step, Work};
 use ichor_diagnosis::{Group, State};
 use ichor_text::{abridged, count, printable};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use self::log::Log;
-use super::history::describe;
 use super::rollout;
 use crate::client::resources::name_of;
 use crate::ui::format::Format;
@@ -34,20 +33,11 @@ pub struct Display {
     pub pace: Pace,
     /// Whether every machine has a row, however many there are.
     pub has_all_rows: bool,
-    damaged: Vec<String>,
-    change: Change,
-    log: Log,
-}
-
-#[derive(Debug, Default)]
-struct Change {
-    /// The targets of an automatic upgrade, or else the name of the operation.
-    id: String,
+    /// The name of the first operation of the change on display.
+    first: String,
+    /// The highest percentage so far, because a machine that joins adds steps.
     percent: usize,
-    started_at: Option<Time>,
-    /// The old and the new version of each component. The machines forget the old one.
-    versions: [(Option<String>, Option<String>); 2],
-    extensions: Option<String>,
+    log: Log,
 }
 
 impl Display {
@@ -59,61 +49,46 @@ impl Display {
         }
     }
 
-    /// Names the machines with a loss. An operation reports their step as running until it times out.
-    pub fn set_damaged(&mut self, machines: &[String]) -> &mut Self {
-        machines.clone_into(&mut self.damaged);
-        self
-    }
-
-    /// The frame for the change whose latest operation is `operation`.
-    pub fn lines<'a>(
+    /// The frame for `progress`, whose latest operation is `operation`.
+    pub fn lines(
         &mut self,
-        operation: &'a TalosOperation,
-        group: &Group<'a>,
+        operation: &TalosOperation,
+        progress: &Progress<'_>,
+        group: &Group<'_>,
         format: &Format,
     ) -> Vec<String> {
-        let mut progress = Progress::whole(operation, group);
-        let mut has_loss = false;
-        for step in &mut progress.steps {
-            if step.stage == Stage::In(State::Running) && self.damaged.contains(&step.machine) {
-                (step.stage, has_loss) = (Stage::In(State::NeedsAction), true);
-            }
+        let first = progress
+            .operations
+            .first()
+            .map_or("", |o| name_of(&o.metadata));
+        if self.first != first {
+            (self.first, self.percent, self.log.title) = (first.to_owned(), 0, None);
         }
-        let earlier = self.change.id.clone();
-        self.change.update(operation, &progress, group);
-        self.log.title.take_if(|_| earlier != self.change.id);
-        let state = match State::of(operation, group) {
-            State::Done
-                if operation.phase() == OperationPhase::Complete
-                    && !progress.planned.is_empty() =>
-            {
+        self.percent = self.percent.max(progress.percent());
+        let change = group.change_of(operation, format.clock.now);
+        let state = match change.map(|change| change.state) {
+            _ if operation.phase() == OperationPhase::Complete && !progress.planned.is_empty() => {
                 State::Waiting
             }
-            State::Running if has_loss => State::NeedsAction,
-            state => state,
+            _ if operation.phase().is_over() => State::Done,
+            state => state.unwrap_or(State::Waiting),
         };
-        let headline = self.change.headline(operation, Some(state), format);
-        let has_failed = operation.phase() == OperationPhase::Failed;
-        let message =
-            rollout::own_message(operation).filter(|_| has_failed || !operation.phase().is_over());
+        let headline_in = |state| headline(operation, progress, state, group, format);
+        let headline = headline_in(Some(state));
+        let has_succeeded = operation.phase() == OperationPhase::Complete;
+        let message = rollout::own_message(operation).filter(|_| !has_succeeded);
         let message = message.map(|message| printable(message).into_owned());
-        let tally = tally(&progress);
+        let tally = tally(progress, group);
         if format.is_log() {
-            let mut lines = self.log.update(
-                operation,
-                &progress,
-                self.change.percent,
-                group,
-                format.clock,
-            );
+            let mut lines = self
+                .log
+                .update(operation, progress, self.percent, group, format.clock);
             if state == State::Done {
                 lines.push(format!("{headline} ({tally})"));
                 lines.extend(message);
-            } else {
-                let title = self
-                    .log
-                    .title
-                    .get_or_insert_with(|| self.change.headline(operation, None, format));
+            // The agent records the versions with its first report.
+            } else if operation.status.iter().any(|status| status.phase.is_some()) {
+                let title = self.log.title.get_or_insert_with(|| headline_in(None));
                 lines.insert(0, title.clone());
                 lines.extend((operation.phase() == OperationPhase::Paused).then_some(headline));
             }
@@ -122,10 +97,10 @@ impl Display {
         let mut lines = vec![headline];
         if !progress.steps.is_empty() {
             let left = (state == State::Running)
-                .then(|| time_left(&progress, group, self.pace, format.clock));
+                .then(|| time_left(progress, group, self.pace, format.clock));
             lines.push(format!(
                 "{}, {tally}{}",
-                bar(self.change.percent),
+                bar(self.percent),
                 left.unwrap_or_default()
             ));
         }
@@ -138,7 +113,7 @@ impl Display {
             })
         };
         lines.extend(message.filter(|message| !is_in_row(message)));
-        let table = table(&progress, self.has_all_rows, format.clock);
+        let table = table(progress, self.has_all_rows, format.clock);
         if !table.is_empty() {
             lines.push(String::new());
             lines.extend(table.wrapping(format.width));
@@ -147,99 +122,58 @@ impl Display {
     }
 }
 
-impl Change {
-    fn update(&mut self, operation: &TalosOperation, progress: &Progress<'_>, group: &Group<'_>) {
-        let id = match group.cluster.zip(operation.planned_for()) {
-            Some((cluster, (component, id))) if id == cluster.target_id(component) => {
-                Component::ALL.map(|c| cluster.target_id(c)).concat()
-            }
-            _ => name_of(&operation.metadata).to_owned(),
-        };
-        if id != self.id {
-            *self = Self {
-                id,
-                ..Self::default()
-            };
-        }
-        // A machine that joins adds steps.
-        self.percent = self.percent.max(progress.percent());
-        let first = progress
-            .operations
-            .iter()
-            .find_map(|o| o.status.as_ref()?.started_at.clone());
-        self.started_at = self.started_at.take().or(first);
-        if self.extensions.is_none() {
-            self.extensions = progress::extensions(operation, group);
-        }
-        let begun = progress.operations.iter().filter_map(|o| {
-            Some((
-                o.upgrade_request()?.component(),
-                progress::versions(o, group),
-            ))
-        });
-        let planned = progress
-            .planned
-            .iter()
-            .cloned()
-            .map(|(component, from, to)| (component, (Some(from), Some(to))));
-        for (component, (from, to)) in begun.chain(planned) {
-            let (old, new) = &mut self.versions[usize::from(component == Component::Kubernetes)];
-            (*old, *new) = (old.take().or(from), to.or(new.take()));
-        }
-    }
-
-    /// Without a `state`, the line stays true until the change ends.
-    fn headline(
-        &self,
-        operation: &TalosOperation,
-        state: Option<State>,
-        format: &Format,
-    ) -> String {
-        let (colour, word) = match state {
-            _ if operation.phase() == OperationPhase::Failed => (AnsiColor::Red, "failed"),
-            _ => (colour(state), state.map_or("requested", State::as_str)),
-        };
-        let verb = operation
-            .planned_for()
-            .map_or_else(|| action(operation), |_| "upgrade".to_owned());
-        let ended = operation
-            .status
-            .as_ref()
-            .and_then(|s| s.finished_at.as_ref())
-            .filter(|_| state == Some(State::Done));
-        let mut rest = self
-            .started_at
-            .as_ref()
-            .zip(ended)
-            .map_or_else(String::new, |(start, end)| {
-                format!(" after {}", human(seconds_between(start, end.0)))
-            });
-        let each = Component::ALL.iter().zip(&self.versions);
-        let each = each.filter_map(|(component, (from, to))| {
-            let extensions = self
-                .extensions
-                .as_deref()
-                .filter(|_| *component == Component::Talos);
-            Some(describe(
-                component,
-                from.as_deref(),
-                to.as_deref()?,
-                extensions,
-            ))
-        });
-        for (index, versions) in each.enumerate() {
-            rest.extend([if index == 0 { ": " } else { ", " }, &versions]);
-        }
-        format.headline(
-            colour,
-            &format!(
-                "{}: {verb} {}",
-                operation.spec.cluster_ref.name,
-                word.to_lowercase()
-            ),
-            &rest,
-        )
-    }
+/// Without a `state`, the line stays true until the change ends.
+fn headline(
+    operation: &TalosOperation,
+    progress: &Progress<'_>,
+    state: Option<State>,
+    group: &Group<'_>,
+    format: &Format,
+) -> String {
+    let (colour, word) = match operation.phase() {
+        OperationPhase::Failed => (AnsiColor::Red, "failed"),
+        OperationPhase::Canceled => (AnsiColor::Yellow, "canceled"),
+        _ => (colour(state), state.map_or("requested", State::as_str)),
+    };
+    let verb = operation
+        .planned_for()
+        .map_or_else(|| action(operation), |_| "upgrade".to_owned());
+    let statuses = || progress.operations.iter().flat_map(|o| &o.status);
+    let started = statuses().find_map(|s| s.started_at.as_ref());
+    let ended = operation
+        .status
+        .as_ref()
+        .and_then(|s| s.finished_at.as_ref());
+    let times = started.zip(ended).filter(|_| state == Some(State::Done));
+    let took = times.map(|(start, end)| format!(" after {}", human(seconds_between(start, end.0))));
+    let begun = progress.operations.iter().filter_map(|o| {
+        let (from, to) = progress::versions(o, group);
+        Some((o.upgrade_request()?.component(), from, to?))
+    });
+    let planned = progress.planned.iter().cloned();
+    let hops: Vec<_> = begun
+        .chain(planned.map(|(of, from, to)| (of, Some(from), to)))
+        .collect();
+    let each = Component::ALL.into_iter().filter_map(|component| {
+        let mut hops = hops.iter().filter(|hop| hop.0 == component);
+        let (from, to) = (hops.clone().next()?.1.as_deref(), &hops.next_back()?.2);
+        let extensions = statuses().find_map(|s| s.talos.as_ref()?.extensions.as_deref());
+        Some(describe(
+            component,
+            from,
+            to,
+            extensions.filter(|_| component == Component::Talos),
+        ))
+    });
+    let versions = each.reduce(|talos, kubernetes| format!("{talos}, {kubernetes}"));
+    let rest =
+        took.unwrap_or_default() + &versions.map(|all| format!(": {all}")).unwrap_or_default();
+    let head = format!(
+        "{}: {verb} {}",
+        operation.spec.cluster_ref.name,
+        word.to_lowercase()
+    );
+    format.headline(colour, &head, &rest)
 }
 
 /// A bar with its percentage.
@@ -250,20 +184,27 @@ pub fn bar(percent: usize) -> String {
     )
 }
 
-/// Counts what is done, and names the skipped machines.
-pub fn tally(progress: &Progress<'_>) -> String {
-    let rows = progress.machines();
-    let noun = if rows.len() == progress.steps.len() {
-        "machine"
-    } else {
-        "step"
+/// Counts the steps as `plan upgrade` does and the machines as `history` does, and names the skipped machines.
+pub fn tally(progress: &Progress<'_>, group: &Group<'_>) -> String {
+    let current = progress
+        .operations
+        .last()
+        .map(|o| Progress::of(o, group))
+        .unwrap_or_default();
+    let (number, rows) = (progress.operations.len(), current.machines());
+    let step = match number + progress.planned.len() {
+        ..=1 => String::new(),
+        steps => format!("step {number} of {steps}, "),
     };
-    let done = progress.steps.iter().filter(|step| step.is_done()).count();
+    let done = rows
+        .iter()
+        .filter(|row| row.iter().all(|step| step.is_done()))
+        .count();
     let skipped = rows
         .iter()
         .filter(|row| row.iter().any(|step| step.stage == Stage::Skipped));
     let skipped: Vec<_> = skipped.map(|row| row[0].machine.as_str()).collect();
-    let tally = format!("{done} of {} done", count(progress.steps.len(), noun));
+    let tally = format!("{step}{done} of {} done", count(rows.len(), "machine"));
     match skipped[..] {
         [] => tally,
         _ => format!("{tally}, skipped {}", printable(&abridged(&skipped, 3))),

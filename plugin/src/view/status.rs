@@ -16,14 +16,14 @@ use ichor_diagnosis::age::{Clock, seconds_between};
 use ichor_diagnosis::objects::member_of;
 use ichor_diagnosis::operation::{action, is_between_machines, running_operation, single_machine};
 use ichor_diagnosis::progress::{running_version, running_versions};
-use ichor_diagnosis::{ETCD_STALE_AFTER, Finding, Group, State, Subject, findings, reachability};
+use ichor_diagnosis::{ETCD_STALE_AFTER, Finding, Group, Subject, findings, reachability};
 use ichor_rules::availability::is_off;
 use ichor_rules::count::counts_as_approved;
 use ichor_rules::etcd::database::{Fullness, percent};
 use ichor_text::shell::Command;
 use ichor_text::{abridged, count};
 
-use crate::client::resources::{is_active_rollout, name_of, node_of};
+use crate::client::resources::{name_of, node_of};
 use crate::plan::judge::lock_line;
 use crate::ui::error::ichor;
 use crate::ui::format::{Format, escaped};
@@ -377,7 +377,7 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
     }
     let (of_cluster, of_machines): (Vec<_>, Vec<_>) = matters
         .iter()
-        .filter(|matter| matter.is_urgent(group))
+        .filter(|matter| matter.needs_action(group))
         .partition(|matter| matches!(matter.subject, Subject::Cluster));
     let mut names: Vec<&str> = of_machines.iter().map(|m| m.on.name.as_str()).collect();
     if names.is_empty() {
@@ -401,7 +401,10 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
         let rest = format!(": {}{quorum}", abridged(&names, 3));
         return told(AnsiColor::Yellow, "needs action", &rest);
     }
-    if let Some(activity) = activity(group) {
+    if let Some(damaged) = matters.iter().find(|matter| matter.is_urgent(group)) {
+        let rest = format!(": {} has not recovered yet{quorum}", damaged.on.name);
+        told(AnsiColor::Yellow, "waiting", &rest)
+    } else if let Some(activity) = activity(group) {
         told(AnsiColor::Green, &activity, &quorum)
     } else if let Some(machine) = group
         .machines
@@ -414,15 +417,19 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
         );
         told(AnsiColor::Yellow, "trying a patch", &rest)
     } else {
-        let rollout = unfinished_rollout(group).unwrap_or_default();
+        let rollout = unfinished_rollout(group, format.clock).unwrap_or_default();
         told(AnsiColor::Green, "healthy", &format!(", {size}{rollout}"))
     }
 }
 
 /// Mentions a rollout while none of its machines is in flight.
-fn unfinished_rollout(group: &Group<'_>) -> Option<String> {
-    let operation = group.operations.iter().find(|o| is_active_rollout(o))?;
-    let state = State::of(operation, group).as_str().to_lowercase();
+fn unfinished_rollout(group: &Group<'_>, clock: Clock) -> Option<String> {
+    let operation = group.rollouts().next()?;
+    let state = group
+        .change_of(operation, clock.now)?
+        .state
+        .as_str()
+        .to_lowercase();
     Some(format!("; {} {state}", action(operation)))
 }
 
@@ -484,6 +491,8 @@ fn without_quorum(group: &Group<'_>, matters: &[Finding<'_>]) -> Option<String> 
         || (says(ClusterReason::EtcdUnreachable) && answering <= all / 2);
     let back = if silent.is_empty() {
         "Check etcd and its peer port 2380 before you restore a snapshot".to_owned()
+    } else if let needed @ 2.. = (all / 2 + 1).saturating_sub(answering) {
+        format!("Bring {needed} of {} back online", silent.join(", "))
     } else {
         format!("Bring {} back online", silent.join(" or "))
     };

@@ -396,7 +396,12 @@ fn a_log_gets_no_filler_between_the_machines_of_a_rollout() {
         "{text}"
     );
     assert_eq!(
-        crate::view::progress::Display::default().lines(&operation, &groups[0], &log),
+        crate::view::progress::Display::default().lines(
+            &operation,
+            &ichor_diagnosis::progress::Progress::of(&operation, &groups[0]),
+            &groups[0],
+            &log
+        ),
         ["demo: reboot requested", "[ 50%] cp-1: reboot done"]
     );
 
@@ -638,7 +643,7 @@ fn finished_removals_are_listed_most_recent_first() {
     let groups = ichor_diagnosis::group(&clusters, [], None);
     let timelines: Vec<_> = groups
         .iter()
-        .map(|group| history::Timeline::of(group, None, clock()))
+        .flat_map(|group| group.changes(clock().now))
         .collect();
     let removals = history::report::entries(&clusters, &[], &timelines);
     let zone = k8s_openapi::jiff::tz::TimeZone::get("Europe/Berlin").unwrap();

@@ -6,12 +6,12 @@ use ichor_api::TalosOperation;
 use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
 use ichor_api::upgrade::{Component, InstallerChoice};
 use ichor_diagnosis::age::Clock;
+use ichor_diagnosis::change::title;
 use ichor_text::abridged;
 use ichor_upgrade::undo::{Return, SpecEdit, Stay, StayCause, Undo, component};
 use serde::Serialize;
 
 use super::config::plan;
-use super::history::title;
 use crate::client::resources::name_of;
 use crate::git::Commit;
 use crate::ui::format::escaped;

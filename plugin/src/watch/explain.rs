@@ -31,8 +31,6 @@ pub(super) struct Explanation {
     lines: Vec<String>,
     /// The line with the cause of each finding, and that cause without its subject.
     causes: Vec<(String, String)>,
-    /// The machines with a loss that needs action.
-    pub damaged: Vec<String>,
 }
 
 impl Topic {
@@ -58,12 +56,8 @@ impl Topic {
             let is_own = matches!(matter.subject, Subject::Operation(o) if o.metadata.name == self.operation && operation::awaits_user(o));
             is_own || matter.is_urgent(group)
         };
-        let (mut causes, mut damaged) = (Vec::new(), Vec::new());
+        let mut causes = Vec::new();
         let render = |explained: &[(Finding<'_>, Advice)], _: &Group<'_>| {
-            let losses = explained
-                .iter()
-                .filter(|(own, _)| matches!(own.subject, Subject::Damaged(_)));
-            damaged.extend(losses.map(|(own, _)| own.on.name.clone()));
             causes.extend(explained.iter().map(|(f, _)| (f.cause(), f.bare_cause())));
             why::paragraphs(explained, format)
         };
@@ -80,11 +74,7 @@ impl Topic {
             .into_iter()
             .flat_map(|lines| std::iter::once(String::new()).chain(lines))
             .collect();
-        Explanation {
-            lines,
-            causes,
-            damaged,
-        }
+        Explanation { lines, causes }
     }
 }
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use ichor_api::operation::OperationPhase;
-use ichor_api::{TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_diagnosis::Group;
 use ichor_diagnosis::operation::action;
 
 use super::explain::{self, Topic};
@@ -34,23 +35,26 @@ pub async fn first_report(session: &Session, mut operation: TalosOperation) -> T
     operation
 }
 
-/// Renders each state of `operation`, with the damaged machines. Fails if the operation is deleted.
+/// Renders each state of `operation`, with the objects of its cluster. Fails if the operation is deleted.
 pub async fn watch(
     session: &Session,
     operation: &TalosOperation,
     io: &mut Io<'_>,
-    mut render: impl FnMut(&TalosOperation, &[String], &Format) -> Frame,
+    mut render: impl FnMut(&TalosOperation, &Group<'_>, &Format) -> Frame,
 ) -> Result<u8, Error> {
     let name = name_of(&operation.metadata);
-    let mut watch =
-        Watch::new(session, Objects::default()).required::<TalosOperation>(Select::Name(name));
+    let cluster = &operation.spec.cluster_ref.name;
+    let mut watch = Watch::new(session, Objects::default())
+        .required::<TalosOperation>(Select::Name(name))
+        .optional::<TalosCluster>(Select::Name(cluster))
+        .optional::<TalosMachine>(Select::Cluster(cluster));
     // The first lines need no API server, which the operation may stop.
     if io.document_format().is_none() {
         (watch.store.objects.operations, watch.unlisted) = (vec![operation.clone()], 0);
     }
     let followed = watch.follow(io, |store, format| {
         match store::current(&store.objects.operations, operation) {
-            Some(current) => render(current, &store.damaged, format),
+            Some(current) => render(current, &store.objects.cluster(Some(cluster)), format),
             None => {
                 Frame::lines([format!("TalosOperation {name} was deleted.")]).ending(exit::ERROR)
             }
@@ -62,7 +66,7 @@ pub async fn watch(
 /// The exit code of an operation that has ended or paused.
 pub fn exit_code(operation: &TalosOperation) -> Option<u8> {
     match operation.phase() {
-        OperationPhase::Failed => Some(exit::ERROR),
+        OperationPhase::Failed | OperationPhase::Canceled => Some(exit::ERROR),
         OperationPhase::Paused => Some(exit::WAIT),
         phase => phase.is_over().then_some(exit::DONE),
     }
@@ -72,23 +76,15 @@ pub fn exit_code(operation: &TalosOperation) -> Option<u8> {
 pub(crate) async fn follow(
     session: &Session,
     latest: TalosOperation,
-    machines: &[TalosMachine],
     quorum_advice: Option<&str>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let name = name_of(&latest.metadata).to_owned();
     let mut display = Display::default();
-    let followed = watch(session, &latest, io, |current, damaged, format| {
-        display.set_damaged(damaged);
-        Frame::lines(lines(
-            &mut display,
-            current,
-            machines,
-            quorum_advice,
-            format,
-        ))
-        .explaining(Topic::of(current))
-        .ending(exit_code(current))
+    let followed = watch(session, &latest, io, |current, group, format| {
+        Frame::lines(lines(&mut display, current, group, quorum_advice, format))
+            .explaining(Topic::of(current))
+            .ending(exit_code(current))
     })
     .await;
     if followed.is_err() {
@@ -106,7 +102,6 @@ pub(crate) async fn follow(
 pub async fn print(
     session: &Session,
     operation: &TalosOperation,
-    machines: &[TalosMachine],
     mut display: Display,
     io: &mut Io<'_>,
 ) {
@@ -115,8 +110,21 @@ pub async fn print(
         Some(topic) => topic.explain(session, &format).await,
         None => explain::Explanation::default(),
     };
-    display.set_damaged(&explanation.damaged);
-    let lines = lines(&mut display, operation, machines, None, &format);
+    let (namespace, cluster) = (
+        Some(&*session.namespace),
+        Some(&*operation.spec.cluster_ref.name),
+    );
+    // The operation's status is shown even if nothing else can be read.
+    let read = Box::pin(Objects::read(session, namespace, cluster)).await;
+    let mut objects = read.unwrap_or_default();
+    objects.operations = vec![operation.clone()];
+    let lines = lines(
+        &mut display,
+        operation,
+        &objects.cluster(cluster),
+        None,
+        &format,
+    );
     io.out_lines(&lines);
     io.out_lines(explain::without_causes_in(&lines, &explanation));
 }

@@ -14,8 +14,6 @@ pub struct Store {
     pub objects: Objects,
     /// The last state of the objects that were deleted during the watch.
     pub deleted: Objects,
-    /// The machines with a loss, if the last frame had a topic.
-    pub damaged: Vec<String>,
 }
 
 /// The objects of one kind that a watch covers.
@@ -61,6 +59,7 @@ fn key(object: &impl Resource) -> (&str, &str) {
 
 impl Store {
     pub(super) fn apply<K: Stored>(&mut self, select: Select<'_>, change: Change<K>) {
+        self.objects.has_patches |= K::kind(&()) == TalosConfigPatch::kind(&());
         let (current, deleted) = (K::within(&mut self.objects), K::within(&mut self.deleted));
         if let Change::Applied(new) | Change::Gone(new) = &change {
             current.retain(|old| key(old) != key(new));

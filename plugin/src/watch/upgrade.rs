@@ -3,9 +3,11 @@
 use ichor_api::conditions::UpgradeReason as Reason;
 use ichor_api::operation::OperationPhase;
 use ichor_api::upgrade::Component;
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_diagnosis::Group;
 use ichor_diagnosis::history::Pace;
+use ichor_diagnosis::holds::{HoldKind, Holder};
+use ichor_diagnosis::progress::Progress;
 use ichor_text::printable;
 
 use crate::client::objects::Objects;
@@ -30,16 +32,20 @@ pub async fn run(
     let history = resources::history(session, name).await;
     let mut view = View {
         display: Display::new(Pace::of(&history.changes)),
-        machines,
         last: None,
     };
-    let watch = Watch::new(session, Objects::default())
-        .required::<TalosCluster>(Select::Name(name))
-        .required::<TalosOperation>(Select::Cluster(name))
-        .optional::<TalosMachine>(Select::Cluster(name));
+    let watch = Watch::new(
+        session,
+        Objects {
+            machines,
+            ..Objects::default()
+        },
+    )
+    .required::<TalosCluster>(Select::Name(name))
+    .required::<TalosOperation>(Select::Cluster(name))
+    .optional::<TalosMachine>(Select::Cluster(name));
     let mut has_seen_versions = false;
     let followed = watch.follow(io, |store, format| {
-        view.display.set_damaged(&store.damaged);
         let Some(cluster) = store.objects.clusters.first() else {
             return Frame::lines([format!("TalosCluster {name} was deleted.")]).ending(exit::ERROR);
         };
@@ -81,8 +87,6 @@ pub async fn run(
 
 struct View {
     display: Display,
-    /// The machines before the automatic upgrade, so that its plan stays the same.
-    machines: Vec<TalosMachine>,
     /// The last operation that the cluster has named. It stays on display until the next one.
     last: Option<String>,
 }
@@ -115,38 +119,32 @@ impl View {
         let completed = deleted.filter(|o| o.phase() == OperationPhase::Complete);
         let operations = store.objects.operations.iter().chain(completed);
         let operation = operations.clone().find(|o| o.metadata.name == self.last);
-        // The current machines tell the versions of a rollback.
-        if !store.objects.machines.is_empty() && operation.is_some_and(|o| !o.is_automatic()) {
-            self.machines.clone_from(&store.objects.machines);
-        }
         let group = Group {
-            cluster: Some(cluster),
-            machines: self.machines.iter().collect(),
             operations: operations.collect(),
-            ..Group::default()
+            ..store.objects.cluster(Some(name))
         };
-        let mut lines = operation.map_or_else(Vec::new, |o| self.display.lines(o, &group, format));
+        let frame = |o| {
+            self.display
+                .lines(o, &Progress::whole(o, &group), &group, format)
+        };
+        let mut lines = operation.map_or_else(Vec::new, frame);
         // The operation is more recent than the cluster's condition, and its last status may arrive later.
         if let Some(operation) =
             operation.filter(|o| current.is_some() || o.phase() == OperationPhase::Running)
-            && let Some(status) = &operation.status
         {
+            let hold = Holder::Operation(operation).hold(HoldKind::Operation);
             let code = match operation.phase() {
-                _ if operation.is_superseded(cluster) && status.hold.is_none() => None,
+                _ if operation.is_superseded(cluster) && hold.is_none() => None,
                 OperationPhase::Failed => Some(exit::ERROR),
-                OperationPhase::Paused
-                    if status.hold.is_none()
-                        || status.hold.as_deref() != operation.annotation(names::RESUME) =>
-                {
+                OperationPhase::Paused if hold.is_none_or(|hold| !hold.is_released) => {
                     Some(exit::WAIT)
                 }
                 _ => None,
             };
             return (lines, code);
         }
-        let is_resumed = cluster
-            .upgrade_hold()
-            .is_some_and(|hold| cluster.annotation(names::RESUME_UPGRADE) == Some(&hold.token));
+        let hold = Holder::Cluster(cluster).hold(HoldKind::Upgrades);
+        let is_resumed = hold.is_some_and(|hold| hold.is_released);
         let code = match Reason::of(condition.reason) {
             Some(Reason::VersionsMatch) => Some(exit::DONE),
             _ if is_resumed || cluster.upgrade_is_due() || current.is_some() => None,

@@ -4,95 +4,93 @@ use std::time::Duration;
 
 use ichor_api::cluster::Reboots;
 use ichor_api::conditions::PatchReason;
-use ichor_api::config_patch::{PatchState, PatchedMachine};
 use ichor_api::history::TalosHistoryStatus;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_diagnosis::advice::Advice;
+use ichor_diagnosis::change::Change;
 use ichor_diagnosis::findings::patch::readiness;
+use ichor_diagnosis::history::{self, PatchSummary};
 use ichor_diagnosis::{Group, State, findings};
 use ichor_machine_config::boot::reboot_command;
 use ichor_rules::availability::is_off;
 use tokio::time::Instant;
 
+use crate::actions::changes::{concerns, is_unsent};
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
-use crate::view::history::Timeline;
 use crate::view::progress;
 use crate::watch::explain::Topic;
 use crate::watch::store::Select;
-use crate::watch::{Frame, Watch, operation, upgrade, wait};
+use crate::watch::{Frame, Watch, upgrade, wait};
 
 /// How long a status may still describe the time before the command.
 const REACTION: Duration = Duration::from_secs(30);
 
-/// Work that can be followed.
-#[derive(Debug)]
-pub enum Released {
-    Operation(String),
-    /// A cluster, and one of its patches.
-    Patch(String, String),
-    /// The patches that a cluster has yet to send.
-    Patches(String),
-    /// A cluster, and the machine whose unapplied patches are followed.
-    Machine(String, String),
-    /// The patches and the automatic rollouts of a cluster.
-    Cluster(String),
+/// Whether a command follows its work. Its result for scripts must then stay alone on stdout.
+fn follows(session: &Session, asked: bool, io: &mut Io<'_>) -> bool {
+    let follows = asked && !session.is_dry();
+    io.lines_to_stderr |= follows && io.output.is_some();
+    follows
 }
 
-impl Released {
-    /// If the user `asked`, follows the work until it ends or needs action.
-    pub async fn follow(
-        &self,
-        session: &Session,
-        asked: bool,
-        io: &mut Io<'_>,
-    ) -> Result<u8, Error> {
-        if !asked || session.is_dry() {
-            return Ok(exit::DONE);
-        }
-        io.lines_to_stderr |= io.output.is_some();
-        let cluster = match self {
-            Self::Operation(name) => return Box::pin(resumed(session, name, io)).await,
-            Self::Patch(cluster, name) => return Box::pin(patch(session, cluster, name, io)).await,
-            Self::Patches(cluster) | Self::Machine(cluster, _) | Self::Cluster(cluster) => cluster,
-        };
-        let (reader, namespace) = (&wait::through_outages(session), Some(&*session.namespace));
-        let objects = Objects::read(reader, namespace, Some(cluster)).await?;
-        let group = objects.groups(Some(cluster)).pop().unwrap_or_default();
-        let mut patches = findings::patch::pending(group.patches, &group.machines);
-        if let Self::Machine(_, name) = self {
-            let lacks = |m: &PatchedMachine| m.name == *name && m.state != PatchState::Applied;
-            let unapplied = group
-                .patches
-                .iter()
-                .filter(|p| findings::patch::machines(p).iter().any(lacks));
-            patches = unapplied.map(|p| name_of(&p.metadata)).collect();
-        }
-        let mut code = exit::DONE;
-        if let Self::Cluster(_) = self {
-            // A rollout that has not begun may be queued behind one that has.
-            let mut rollouts: Vec<_> = group.rollouts().collect();
-            rollouts.sort_by_key(|o| o.status.iter().any(|s| s.started_at.is_some()));
-            while code == exit::DONE
-                && let Some(rollout) = rollouts.pop()
-            {
-                code = Box::pin(resumed(session, name_of(&rollout.metadata), io)).await?;
-            }
-            if code == exit::DONE && group.cluster.is_some_and(TalosCluster::manages_versions) {
-                code = Box::pin(upgrade::run(session, cluster, &[], io)).await?;
-            }
-        }
+/// If the user `asked`, follows the unfinished changes of a cluster, or the patches that one `machine` lacks.
+pub async fn cluster(
+    session: &Session,
+    name: &str,
+    machine: Option<&TalosMachine>,
+    asked: bool,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    if !follows(session, asked, io) {
+        return Ok(exit::DONE);
+    }
+    let reader = &wait::through_outages(session);
+    let objects = Box::pin(Objects::read(reader, Some(&session.namespace), Some(name))).await?;
+    let group = objects.cluster(Some(name));
+    let all = group.changes(session.clock().now);
+    let mut code = exit::DONE;
+    if machine.is_none() {
+        // A rollout that has not begun may be queued behind one that has.
+        let mut rollouts: Vec<_> = group.rollouts().collect();
+        rollouts.sort_by_key(|o| o.status.iter().any(|s| s.started_at.is_some()));
         while code == exit::DONE
-            && let Some(name) = patches.pop_first()
+            && let Some(rollout) = rollouts.pop()
         {
+            code = Box::pin(operation(session, name_of(&rollout.metadata), true, io)).await?;
+        }
+        if code == exit::DONE && group.cluster.is_some_and(TalosCluster::manages_versions) {
+            code = Box::pin(upgrade::run(session, name, &[], io)).await?;
+        }
+    }
+    let lacking = all.iter().filter(|change| match machine {
+        Some(machine) => change.record.is_patch() && concerns(change, machine, &group),
+        None => is_unsent(change, &group),
+    });
+    let lacking = lacking
+        .filter(|_| code == exit::DONE)
+        .map(|c| &*c.record.name);
+    Ok(code.max(patches(session, name, lacking, true, io).await?))
+}
+
+/// If the user `asked`, follows each patch until one needs action.
+pub async fn patches(
+    session: &Session,
+    cluster: &str,
+    names: impl IntoIterator<Item = &str>,
+    asked: bool,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let mut code = exit::DONE;
+    for name in names {
+        if code == exit::DONE && follows(session, asked, io) {
             code = Box::pin(patch(session, cluster, name, io)).await?;
         }
-        Ok(code)
     }
+    Ok(code)
 }
 
 /// Whether the edited or deleted patch `name` waits for a reboot that nobody has requested.
@@ -113,16 +111,21 @@ fn awaits_manual_reboot(name: &str, group: &Group<'_>) -> bool {
     waits && settings.is_none_or(|s| s.reboots != Reboots::Automatic)
 }
 
-/// Follows an operation whose status may still show the pause that the command has ended.
-async fn resumed(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
+/// If the user `asked`, follows an operation whose status may still show the pause that the command has ended.
+pub async fn operation(
+    session: &Session,
+    name: &str,
+    asked: bool,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    if !follows(session, asked, io) {
+        return Ok(exit::DONE);
+    }
     let reader = &wait::through_outages(session);
     let read = || resources::operation(reader, name);
     let has_reacted = async || Ok((read().await?.phase() != OperationPhase::Paused).then_some(()));
     wait::until(Duration::from_millis(500), REACTION * 2, has_reacted).await?;
-    let current = read().await?;
-    let cluster = Some(current.spec.cluster_ref.name.as_str());
-    let machines = resources::machines(reader, Some(&session.namespace), cluster).await;
-    operation::follow(session, current, &machines.unwrap_or_default(), None, io).await
+    Box::pin(super::operation::follow(session, read().await?, None, io)).await
 }
 
 async fn patch(session: &Session, cluster: &str, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
@@ -137,12 +140,15 @@ async fn patch(session: &Session, cluster: &str, name: &str, io: &mut Io<'_>) ->
         .required::<TalosConfigPatch>(Select::All)
         .optional::<TalosOperation>(Select::Cluster(cluster));
     let followed = watch.follow(io, |store, format| {
-        let group = store
-            .objects
-            .groups(Some(cluster))
-            .pop()
-            .unwrap_or_default();
-        let Some((change, present)) = Timeline::of_patch(name, &group, &mut seen, format.clock)
+        let group = store.objects.cluster(Some(cluster));
+        let summary = group.patch(name).map(PatchSummary::of);
+        let all = history::update(
+            &mut seen,
+            &group,
+            Some(summary.as_slice()),
+            format.clock.now,
+        );
+        let Some(Change { record, state, .. }) = all.into_iter().rfind(|c| c.record.is_patch())
         else {
             return Frame::lines([format!("The agent does not apply patch {name}.")])
                 .ending(exit::WAIT);
@@ -150,11 +156,12 @@ async fn patch(session: &Session, cluster: &str, name: &str, io: &mut Io<'_>) ->
         let mut machines = group.machines.iter().filter(|m| !is_off(m));
         let is_removing =
             group.patch(name).is_none() && machines.any(|m| findings::patch::is_removing(m));
-        let state = present
-            .map(|present| present.state)
-            .or(is_removing.then_some(State::Running))
-            .unwrap_or(State::Done);
-        let mut lines = progress::patch::lines(&change, state, &group, format);
+        let state = if is_removing && state == State::Done {
+            State::Running
+        } else {
+            state
+        };
+        let mut lines = progress::patch::lines(&record, state, &group, format);
         let needs_reboot = state != State::Done && awaits_manual_reboot(name, &group);
         if needs_reboot {
             let command = reboot_command(&group.machines, TalosMachine::waits_for_boot);
@@ -163,7 +170,7 @@ async fn patch(session: &Session, cluster: &str, name: &str, io: &mut Io<'_>) ->
         }
         let is_stopped = matches!(state, State::NeedsAction | State::Paused) || needs_reboot;
         let soon = Instant::now() + REACTION;
-        if change.total > 0 && state != State::NeedsAction {
+        if record.total > 0 && state != State::NeedsAction {
             deadline = if is_stopped { deadline.min(soon) } else { soon };
         }
         let code = match state {

@@ -53,7 +53,7 @@ async fn merge_versions(
                 let (cluster, reported) = (env.cluster().await, kubectl(env, health, "").await);
                 let seen = cluster
                     .up_to_date()
-                    .map(|own| own.reason.clone())
+                    .map(|own| own.reason)
                     .unwrap_or_default();
                 (seen.as_str() == reason && reported.starts_with(verdict))
                     .then_some(())

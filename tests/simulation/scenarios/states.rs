@@ -75,7 +75,10 @@ fn a_patch_shows_its_loss_and_the_fix_does_not() {
         world.create_patch("proven", "worker", &sysctl("user.proven"));
         clock::minutes(20).await;
         damage(world, "max-pods", &kubelet()).await;
-        for code in [0, 4] {
+        for (code, row) in [
+            (0, "Patch Done NotRecovered"),
+            (4, "Patch NeedsAction NotRecovered"),
+        ] {
             world.check_states().await;
             prints(world, "kubectl ichor why", code, &["kube-system/cni"]).await;
             prints(
@@ -92,10 +95,7 @@ fn a_patch_shows_its_loss_and_the_fix_does_not() {
                 &["kube-system/cni"],
             )
             .await;
-            assert_eq!(
-                rows(world, "tcp/bad").await,
-                ["Patch NeedsAction NotRecovered"]
-            );
+            assert_eq!(rows(world, "tcp/bad").await, [row]);
             assert_eq!(rows(world, "tcp/proven").await, ["Patch Done"]);
             clock::minutes(12).await;
         }
@@ -183,6 +183,8 @@ fn the_views_agree_on_each_kind_of_blocked_change() {
         world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
         let upgrade = world.operation_with("NotRecovered").await;
         clock::minutes(2).await;
+        world.check_states().await;
+        clock::minutes(10).await;
         world.check_states().await;
         assert_eq!(
             rows(world, upgrade.name()).await,

@@ -1,4 +1,5 @@
-//! Checks that `why`, `why OBJECT`, `status` and `history` agree on the state of each change.
+//! Checks that `why`, `why OBJECT`, `status`, `history` and the metrics agree on the verdict, and on
+//! the state, the cause and the finished machines of each change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,14 +11,17 @@ use crate::api::resources::{CLUSTER, MACHINE, OPERATION, PATCH};
 use crate::api::{items, text};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// All views are compared in one of this many samples.
+/// All views are compared in one of this many samples, or in every sample with `ICHOR_LONG`.
 const COMPARED: usize = 8;
 
 /// What the commands printed about the same objects.
 #[derive(Default)]
 pub(super) struct Views {
     pub why: Vec<Value>,
+    pub why_code: u8,
     pub status: String,
+    /// Whether the leader sets `ichor_needs_action`, if there is a leader.
+    pub metric: Option<bool>,
     /// By the argument that names the change.
     pub changes: BTreeMap<String, ChangeViews>,
 }
@@ -26,18 +30,25 @@ pub(super) struct Views {
 pub(super) struct ChangeViews {
     /// The states of its rows in `history`.
     states: Vec<String>,
+    /// The reasons of those rows that need action.
+    causes: Vec<String>,
+    /// The finished machines of an operation, as `status` prints them.
+    tally: String,
     /// The items of `why OBJECT`.
     why: Vec<Value>,
 }
 
-/// Whether an item of `why` has the state "Needs action". The manual names two differences from the
-/// exit code: it waits after a new loss, and it reports a patch that awaits a reboot.
+/// Whether an item of `why` has the state "Needs action". `why tcp/NAME` also exits with 4 for a
+/// patch that awaits a reboot.
 fn needs_action(item: &Value) -> bool {
     match text(&item["reason"]) {
-        "NotRecovered" if item["kind"] != "TalosOperation" => true,
         "RebootPending" => item["state"] == "NeedsAction",
         _ => item["needsAttention"] == true,
     }
+}
+
+fn is_loss(item: &Value) -> bool {
+    item["reason"] == "NotRecovered" && item["kind"] != "TalosOperation"
 }
 
 impl World {
@@ -61,7 +72,7 @@ impl World {
                 }
                 seen = self.revision();
                 self.check_no_alarm().await;
-                if count % COMPARED == 0 {
+                if count % COMPARED == 0 || std::env::var_os("ICHOR_LONG").is_some() {
                     self.check_states().await;
                 }
             }
@@ -70,7 +81,13 @@ impl World {
     }
 
     pub(super) async fn check_no_alarm(&self) {
-        for item in self.why().await.1.iter().filter(|item| needs_action(item)) {
+        for item in self
+            .why()
+            .await
+            .1
+            .iter()
+            .filter(|item| needs_action(item) || is_loss(item))
+        {
             let [name, reason, message] = ["name", "reason", "message"].map(|key| text(&item[key]));
             self.violate(
                 Invariant::NoFalseAlarm,
@@ -102,6 +119,13 @@ impl World {
             if self.object(resource, name).is_some() {
                 let change = changes.entry(format!("{prefix}/{name}")).or_default();
                 change.states.push(text(&row["state"]).to_owned());
+                if row["state"] == "NeedsAction" {
+                    change.causes.push(text(&row["cause"]["reason"]).to_owned());
+                }
+                change.tally = format!(
+                    "{} of {} machine",
+                    row["change"]["done"], row["change"]["total"]
+                );
             }
         }
         for (object, change) in &mut changes {
@@ -114,8 +138,12 @@ impl World {
             });
         }
         let status = self.run_quietly("kubectl ichor status -o wide").await;
+        let ((why_code, why), scrape) = (self.why().await, self.agents.scrape());
+        let has_leader = scrape.contains("\nichor_cluster_healthy{");
         Some(Views {
-            why: items(&self.document("why").await?["items"]).to_vec(),
+            why,
+            why_code: Some(why_code).filter(|code| [0, 4].contains(code))?,
+            metric: has_leader.then(|| scrape.contains("\nichor_needs_action{")),
             status: (status.code == 0).then_some(status.stdout)?,
             changes,
         })
@@ -132,10 +160,35 @@ impl World {
         let in_why = views.why.iter().any(needs_action);
         let in_status = shows("\nNeeds action:") || shows("NO CONTACT WITH THE AGENT");
         require(in_why == in_status, "why and status");
+        let verdict = views.status.lines().next().unwrap_or_default();
+        let is_alarm =
+            [": needs action", ": NO ", ": UNREACHABLE"].map(|word| verdict.contains(word));
+        require(is_alarm.contains(&true) == in_why, "the verdict of status");
+        require((views.why_code == 4) == in_why, "the exit code of why");
+        let is_current = !shows("NO CONTACT WITH THE AGENT");
+        let metric = views.metric.filter(|_| is_current);
+        require(
+            metric.is_none_or(|is_set| is_set == in_why),
+            "why and the metric",
+        );
+        for bar in views
+            .status
+            .lines()
+            .filter(|line| line.starts_with("Progress:"))
+        {
+            let mut operations = views
+                .changes
+                .iter()
+                .filter(|(name, _)| name.starts_with("top/"));
+            require(
+                operations.any(|(_, change)| bar.contains(&format!(" {}", change.tally))),
+                "the machines in status and history",
+            );
+        }
         let losses = views
             .why
             .iter()
-            .filter(|item| item["reason"] == "NotRecovered");
+            .filter(|item| is_loss(item) && needs_action(item));
         let advice: String = losses.map(|item| item["advice"].to_string()).collect();
         let blamed: Vec<_> = advice
             .split("last change of TalosConfigPatch ")
@@ -152,6 +205,14 @@ impl World {
                 in_history == in_detail,
                 &format!("why {object} and history {states:?}"),
             );
+            for cause in &change.causes {
+                // A patch sums up the reasons of its machines.
+                let mut items = views.why.iter().chain(&change.why);
+                require(
+                    items.any(|item| item["reason"] == **cause),
+                    &format!("the cause {cause} of {object} in history"),
+                );
+            }
             require(in_why || !in_history, &format!("why and history {object}"));
             require(
                 in_detail || !blamed.contains(object),

@@ -36,7 +36,7 @@ fn nothing_is_trusted_before_the_restore_is_acknowledged_or_while_only_old_membe
         env.delete("worker-1").await;
         let blocked = env.until_machine("worker-1", "be blocked", |machine| {
             let removal = machine.condition("Removal").filter(|c| c.status == False);
-            removal.map(|c| c.reason.clone()).ok_or_else(String::new)
+            removal.map(|c| c.reason).ok_or_else(String::new)
         });
         assert_eq!(blocked.await.as_str(), MULTIPLE);
         assert_eq!(env.changing_calls(), calls);

@@ -39,7 +39,9 @@ pub(super) fn actions(kind: Kind, request: &Request) -> Vec<Action> {
 fn start(request: &Request) -> Option<Action> {
     let start: ichor_api::start::Start =
         serde_json::from_str(request.newly_set(names::START)?).ok()?;
-    let mut parts = vec![format!("outside the schedule until {}", start.expires.0)];
+    // Only automatic work has a schedule, and only its marker names the inputs.
+    let schedule = format!("outside the schedule until {}", start.expires.0);
+    let mut parts = Vec::from_iter(start.inputs.is_some().then_some(schedule));
     parts.extend(start.settled.iter().map(|name| format!("patch {name}")));
     if !start.ignored_checks.is_empty() {
         parts.push(format!(

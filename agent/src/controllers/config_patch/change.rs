@@ -70,8 +70,8 @@ fn result(status: &TalosConfigPatchStatus) -> impl PartialEq {
         .machines
         .iter()
         .any(|machine| !machine.removing.is_empty());
-    let secret = &status.observed_secret_version;
-    (conditions.collect::<Vec<_>>(), secret, failed, removes)
+    let edit = (&status.observed_secret_version, &status.change);
+    (conditions.collect::<Vec<_>>(), edit, failed, removes)
 }
 
 /// The rest of the status, without the reasons for waiting.

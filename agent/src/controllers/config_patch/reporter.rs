@@ -12,6 +12,7 @@ use ichor_machine_config::{SharedWanted, boot};
 
 use super::change::Change;
 use super::parser::Parser;
+use super::recorder::Recorder;
 use super::status::{self, MachineView};
 use super::uid;
 use crate::migrate;
@@ -41,6 +42,7 @@ pub(super) struct Reporter {
     next: usize,
     /// The UID and version of each write that the watch has not returned yet.
     written: HashSet<(String, Option<String>)>,
+    recorder: Recorder,
 }
 
 impl Reporter {
@@ -64,7 +66,10 @@ impl Reporter {
 
     /// Starts again after the patches were listed.
     pub fn reset(&mut self) {
-        *self = Self::default();
+        *self = Self {
+            recorder: std::mem::take(&mut self.recorder),
+            ..Self::default()
+        };
     }
 
     /// Updates the status of the patches in `found` from the cached machines.
@@ -105,6 +110,7 @@ impl Reporter {
             .collect();
 
         self.has_skipped_waits = false;
+        self.recorder.retain(found);
         let (mut items, mut postponed, mut writes) = (0, None, Vec::new());
         let mut is_migrating = false;
         let numbered = patches.iter().enumerate().cycle();
@@ -125,6 +131,9 @@ impl Reporter {
             tokio::task::coop::consume_budget().await;
             let mut new = status::of(patch, said, &views, parser.ignored_images(patch), &failed);
             new.observed_secret_version = parser.secret_version(patch);
+            new.change = self
+                .recorder
+                .change(patch, said, parser.secret_version(patch));
             match Change::between(patch.status.as_ref(), &new) {
                 Change::None => continue,
                 Change::Waits if !writes_waits => {

@@ -197,6 +197,7 @@ pub(super) fn of(
         conditions,
         observed_generation: stored.and_then(|status| status.observed_generation),
         observed_secret_version: None,
+        change: None,
         inactive: patch.inactive(),
         applied: Some(applied),
         staged: Some(staged),

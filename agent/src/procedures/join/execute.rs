@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use ichor_api::TalosMachine;
+use ichor_api::TalosMachineStatus;
+use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, IntentStep, JOINING, JoiningReason};
+use ichor_api::history::JoinRecord;
 
 use super::decide::{Found, REMOVING, Step, next};
 use super::member::RemoveMember;
@@ -18,7 +21,7 @@ use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
 use crate::runtime::key::Key;
-use crate::runtime::table::locked;
+use crate::runtime::time::stamp;
 use crate::runtime::waiters::Priority;
 use crate::status::{Conditions, write};
 use crate::status::{activity, events};
@@ -51,10 +54,10 @@ impl Procedure for Join<'_> {
                 run.release(ctx).await;
                 let joined = machine.condition(JOINING).is_some()
                     && matches!(observed.snapshot.found, Found::Joined { .. });
-                if joined {
-                    locked(&ctx.cache.ended_joins).push(machine.clone().into());
-                }
                 write(&ctx.client, machine, |status| {
+                    if joined {
+                        note_start(status).finished_at = Some(stamp());
+                    }
                     status.conditions.retain(|c| c.type_ != JOINING);
                 })
                 .await?;
@@ -160,6 +163,17 @@ async fn after_call(
     Ok(Outcome::After(ctx.settings.retry))
 }
 
+/// The record of the current join. A machine without the condition `Joining` begins a new one.
+fn note_start(status: &mut TalosMachineStatus) -> &mut JoinRecord {
+    let joining = find_condition(&status.conditions, JOINING);
+    let new = JoinRecord {
+        started_at: joining.map_or_else(stamp, |c| c.last_transition_time.clone()),
+        finished_at: None,
+    };
+    status.last_join.take_if(|_| joining.is_none());
+    status.last_join.get_or_insert(Box::new(new))
+}
+
 async fn report(
     ctx: &Context,
     machine: &TalosMachine,
@@ -169,6 +183,7 @@ async fn report(
 ) -> kube::Result<TalosMachine> {
     let (generation, value) = (machine.metadata.generation, is_progressing.into());
     write(&ctx.client, machine, |status| {
+        note_start(status);
         Conditions(&mut status.conditions, generation).set(JOINING, value, reason, message);
     })
     .await

@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use ichor_api::operation::OperationMachine;
 use ichor_api::rollout::AwaitedDaemonSet;
-use ichor_rollout::standing::is_same;
-use ichor_rules::drain::pod_name;
+use ichor_rollout::standing::{PodState, is_same, judge};
 use ichor_text::printable;
 use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt as _;
 
 use super::decide::DaemonSetFact;
 use super::observe::Observed;
@@ -20,7 +18,7 @@ use crate::drain::{self, DrainError};
 use crate::engine;
 use crate::engine::drain::limits;
 use crate::engine::steps::next_probe;
-use crate::probe::recovery::{describe, is_running};
+use crate::probe::recovery::daemon_pod;
 use crate::runtime::context::Context;
 use crate::runtime::settings::Settings;
 use crate::runtime::time::{elapsed, minutes};
@@ -28,6 +26,7 @@ use crate::runtime::time::{elapsed, minutes};
 /// Sets `snapshot.daemon_sets`, and `observed.lost` to the DaemonSets that have not recovered.
 pub(super) async fn observe(ctx: &Context, state: &mut State, observed: &mut Observed) {
     let Some(entry) = observed.entry().filter(|e| !e.daemon_sets.is_empty()) else {
+        observed.snapshot.daemon_sets = DaemonSetFact::Ready;
         return;
     };
     let waited = entry.recovered_at.as_ref().map(elapsed).unwrap_or_default();
@@ -41,28 +40,13 @@ pub(super) async fn observe(ctx: &Context, state: &mut State, observed: &mut Obs
     };
     let (fact, lost) = match pods(ctx, observed).await {
         Ok(pods) => {
-            // The same pods must be Ready, without a restart, for some time.
-            let ready = pods
-                .iter()
-                .filter(|pod| is_running(pod))
-                .filter_map(describe);
-            let ready: Vec<String> = ready.map(|set| set.containers).collect();
-            state.steady.retain(|digest| ready.contains(digest));
-            for digest in &ready {
-                state.steady.note(digest, true, ctx.clock.now());
-            }
-            let steady = Some(ctx.settings.daemon_set_steady);
+            let pods: Vec<_> = pods.iter().filter_map(|pod| daemon_pod(ctx, pod)).collect();
             // A pod is also absent for a moment whenever it is replaced.
-            let present: Vec<_> = pods.iter().filter_map(describe).collect();
-            for set in &entry.daemon_sets {
-                let is_absent = !present.iter().any(|other| is_same(other, set));
-                state.absent.note(&key(set), is_absent, ctx.clock.now());
-            }
-            wait.judge(
-                &pods,
-                |digest| state.steady.lasted(digest) >= steady,
-                |set| state.absent.lasted(&key(set)).unwrap_or_default(),
-            )
+            wait.assess(&pods, |set, is_absent| {
+                let key = (set.namespace.clone(), set.name.clone());
+                let lasted = state.absent.note(&key, is_absent, ctx.clock.now());
+                lasted.unwrap_or_default()
+            })
         }
         Err(error) => (wait.unreadable(&error), entry.daemon_sets.clone()),
     };
@@ -97,10 +81,6 @@ async fn pods(ctx: &Context, observed: &Observed) -> Result<Vec<Pod>, DrainError
     Ok(drain::pods_on(client, node, limits(ctx).read).await?.0)
 }
 
-fn key(set: &AwaitedDaemonSet) -> (String, String) {
-    (set.namespace.clone(), set.name.clone())
-}
-
 /// One machine's wait. No I/O.
 struct Wait<'a> {
     entry: &'a OperationMachine,
@@ -119,23 +99,18 @@ enum Outcome {
 }
 
 impl Wait<'_> {
-    fn judge(
+    fn assess(
         &self,
-        pods: &[Pod],
-        is_steady: impl Fn(&String) -> bool,
-        absent_for: impl Fn(&AwaitedDaemonSet) -> Duration,
+        pods: &[(AwaitedDaemonSet, PodState)],
+        mut note_absence: impl FnMut(&AwaitedDaemonSet, bool) -> Duration,
     ) -> (DaemonSetFact, Vec<AwaitedDaemonSet>) {
         let mut problems = Vec::new();
         for before in &self.entry.daemon_sets {
-            let described = pods.iter().filter_map(|pod| Some((pod, describe(pod)?)));
-            let own: Vec<_> = described.filter(|(_, now)| is_same(now, before)).collect();
-            // A pod keeps its old status until the kubelet reports from the new boot.
-            let has_recovered = |(pod, now): &(&Pod, AwaitedDaemonSet)| {
-                is_running(pod) && now.containers != before.containers && is_steady(&now.containers)
-            };
-            if !own.iter().any(has_recovered) {
-                let newest = own.iter().max_by_key(|(pod, _)| pod.creation_timestamp());
-                problems.push((self.problem(before, newest, absent_for(before)), before));
+            let found = judge(before, pods, true);
+            let absent_for = note_absence(before, found.is_none());
+            if found.is_none_or(|found| found.best != PodState::Steady) {
+                let is_updated = found.map(|found| found.is_updated);
+                problems.push((self.problem(before, is_updated, absent_for), before));
             }
         }
         let lost = problems.iter().map(|(_, set)| (*set).clone()).collect();
@@ -143,16 +118,17 @@ impl Wait<'_> {
         (worst.map_or(DaemonSetFact::Ready, fact), lost)
     }
 
+    /// `is_updated` is `None` if the DaemonSet has no pod on the machine.
     fn problem(
         &self,
         before: &AwaitedDaemonSet,
-        found: Option<&(&Pod, AwaitedDaemonSet)>,
+        is_updated: Option<bool>,
         absent_for: Duration,
     ) -> (Outcome, String) {
         let (machine, settings) = (&self.entry.name, self.settings);
         let set =
             printable(&format!("DaemonSet {}/{}", before.namespace, before.name)).into_owned();
-        let Some((pod, now)) = found else {
+        let Some(is_updated) = is_updated else {
             return if self.waited.min(absent_for) < settings.daemon_set_grace {
                 (
                     Outcome::Wait,
@@ -163,15 +139,14 @@ impl Wait<'_> {
                 (Outcome::Warn, message)
             };
         };
-        let (limit, name) = (self.limit(), pod_name(pod));
+        let limit = self.limit();
         if self.waited < limit {
             let message = format!(
-                "waiting up to {} for pod {name} of {set} to become Ready",
+                "waiting up to {} for the pod of {set} to become Ready",
                 minutes(limit)
             );
             return (Outcome::Wait, message);
         }
-        let is_updated = now.revision != before.revision;
         let (outcome, cause) = match (self.rollout, self.earlier_loss(before)) {
             (Some(_), _) if !is_updated => (Outcome::Pause, String::new()),
             (None, _) if !is_updated => (Outcome::Warn, String::new()),
@@ -186,7 +161,7 @@ impl Wait<'_> {
             ),
         };
         let message = format!(
-            "pod {name} of {set} is not Ready {} after {machine} rebooted, although the DaemonSet ran there before{cause}",
+            "the pod of {set} is not Ready {} after {machine} rebooted, although the DaemonSet ran there before{cause}",
             minutes(limit)
         );
         (outcome, message)
@@ -234,6 +209,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::probe::recovery::{describe, is_running};
 
     fn pod(container: &str, revision: &str, ready: &str) -> Pod {
         let owner = json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "cni", "uid": "1", "controller": true});
@@ -288,7 +264,13 @@ mod tests {
             } else {
                 Duration::ZERO
             };
-            let (fact, lost) = wait.judge(pod.as_slice(), |_| is_steady, |_| lasted);
+            let state = |pod: &Pod| match (is_running(pod), is_steady) {
+                (true, true) => PodState::Steady,
+                (true, false) => PodState::JustReady,
+                (false, _) => PodState::NotReady,
+            };
+            let pods = pod.as_ref().map(|pod| (describe(pod).unwrap(), state(pod)));
+            let (fact, lost) = wait.assess(pods.as_slice(), |_, _| lasted);
             assert!(
                 format!("{fact:?}").starts_with(expected),
                 "{fact:?}: {pod:?} {minutes}"

@@ -40,9 +40,8 @@ pub enum MemberError {
 }
 
 /// The state of the DaemonSets that had a Ready pod on the machine before its reboot.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DaemonSetFact {
-    #[default]
     Ready,
     Starting(String),
     /// A pod has not recovered in time, which only deserves a warning.

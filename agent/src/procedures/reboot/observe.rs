@@ -20,7 +20,7 @@ use ichor_talos::config::TalosConfig;
 use kube::Client;
 
 use super::assess::{check_member, identify, impossible, node_ready};
-use super::decide::{DaemonSetFact, InstallFact, Limits, Seen, Snapshot};
+use super::decide::{DaemonSetFact, InstallFact, Limits, MemberError, Seen, Snapshot};
 use super::expiry::has_expired;
 use super::state::{State, Timer};
 use super::{daemon_sets, install};
@@ -179,10 +179,10 @@ pub(super) async fn observe(
         lock_held: run.lock.is_held(),
         seen: Seen::Silent("the machine was not probed".into()),
         node_ready: None,
-        member: Ok(()),
-        static_pods: None,
+        member: Err(MemberError::NoList),
+        static_pods: Some("their state was not read".into()),
         recovered,
-        daemon_sets: DaemonSetFact::Ready,
+        daemon_sets: DaemonSetFact::Starting("the DaemonSets were not read".into()),
         tries: false,
         staging: None,
         storage: None,
@@ -389,6 +389,8 @@ async fn probe(
             .await;
             snapshot.static_pods = checked.err().map(|cause| cause.to_string());
         }
+    } else {
+        (snapshot.member, snapshot.static_pods) = (Ok(()), None);
     }
     let own = run.operation.to_string();
     let intent = found.intent();

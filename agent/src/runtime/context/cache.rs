@@ -3,9 +3,11 @@
 //! Scheduling and the early safety checks read them. The final check before a Talos call reads from
 //! the API server, or compares the cached versions with it.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use futures::FutureExt as _;
+use ichor_api::history::ChangeRecord;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_diagnosis::history::PatchSummary;
 use ichor_diagnosis::objects::{name_of, namespace_of};
@@ -26,14 +28,14 @@ pub struct Cache {
     /// `None` until the patches have been listed.
     pub patches: RwLock<Option<Arc<Vec<ParsedPatch>>>>,
     /// The patches that the diagnosis reports. Unlike `patches`, these always have their status.
-    pub unusable_patches: RwLock<Vec<TalosConfigPatch>>,
+    pub blocked_patches: RwLock<Vec<TalosConfigPatch>>,
     pub patch_changes: std::sync::Mutex<PatchChanges>,
     /// The progress of all patches, for the history. `None` until the patches have been listed.
     pub patch_summaries: std::sync::Mutex<Option<Arc<Vec<PatchSummary>>>>,
     /// The operations that have just ended. They may be deleted before the history is next written.
     pub ended_operations: std::sync::Mutex<Vec<Arc<TalosOperation>>>,
-    /// The last state of each join that has ended, because a join can fit between two updates of the history.
-    pub ended_joins: std::sync::Mutex<Vec<Arc<TalosMachine>>>,
+    /// The changes that each cluster has finished last, by the cluster's UID.
+    pub finished_changes: std::sync::Mutex<BTreeMap<Option<String>, Vec<ChangeRecord>>>,
 }
 
 /// The objects of a cache, in the order of a list from the API server.

@@ -6,9 +6,10 @@ use std::sync::PoisonError;
 
 use ichor_api::upgrade::Component;
 use ichor_diagnosis::age::Clock;
+use ichor_diagnosis::change::{Change, title};
 use ichor_diagnosis::objects::{is_active_rollout, name_of};
 use ichor_diagnosis::progress::{Progress, running_versions};
-use ichor_diagnosis::{Group, State, findings, group_all, restarts};
+use ichor_diagnosis::{Group, findings, group_all, restarts};
 use ichor_schedule::window::{Closed, check_windows};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::family::Family;
@@ -16,6 +17,7 @@ use prometheus_client::metrics::gauge::Gauge;
 
 use super::objects::count;
 use crate::runtime::context::{Cache, in_order};
+use crate::runtime::table::locked;
 use crate::runtime::time;
 
 const HELP: &str = "1 for each finding of kubectl ichor why that needs action; otherwise absent";
@@ -24,7 +26,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, cache: &Cache) -> fmt:
     let clusters = in_order(&cache.clusters);
     let machines = in_order(&cache.machines);
     let operations = in_order(&cache.operations);
-    let patches = cache.unusable_patches.read();
+    let patches = cache.blocked_patches.read();
     let patches = patches.unwrap_or_else(PoisonError::into_inner).clone();
     let mut groups = group_all(
         clusters.iter().map(AsRef::as_ref),
@@ -67,7 +69,39 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, cache: &Cache) -> fmt:
         }
         gauges.encode(encoder.encode_descriptor(name, help, None, gauges.metric_type())?)?;
     }
-    Ok(())
+    encode_finished(encoder, cache, &groups)
+}
+
+fn encode_finished(
+    encoder: &mut DescriptorEncoder<'_>,
+    cache: &Cache,
+    groups: &[Group<'_>],
+) -> fmt::Result {
+    let (finished, gauges) = (
+        locked(&cache.finished_changes),
+        Family::<Labels, Gauge>::default(),
+    );
+    for group in groups {
+        let changes = group.cluster.and_then(|c| finished.get(&c.metadata.uid));
+        for change in changes.into_iter().flatten().rev() {
+            let labels = vec![
+                ("namespace", group.namespace.to_owned()),
+                ("cluster", group.name.to_owned()),
+                ("type", change.type_.to_string()),
+                // The encoder does not escape label values.
+                ("change", title(change).replace(['"', '\\', '\n'], " ")),
+                (
+                    "result",
+                    change.result.map(|r| r.to_string()).unwrap_or_default(),
+                ),
+            ];
+            let end = change.finished_at.as_ref().map_or(0, |at| at.0.as_second());
+            gauges.get_or_create(&labels).set(end);
+        }
+    }
+    let name = "change_finished_timestamp_seconds";
+    let help = "Unix time at which each of the cluster's last ten changes ended, with its title and result as in kubectl ichor history";
+    gauges.encode(encoder.encode_descriptor(name, help, None, gauges.metric_type())?)
 }
 
 type Labels = Vec<(&'static str, String)>;
@@ -114,15 +148,18 @@ fn versions(group: &Group<'_>) -> Vec<(Labels, i64)> {
 }
 
 fn rollouts(group: &Group<'_>) -> Vec<(Labels, i64)> {
-    let active = group.operations.iter().filter(|o| is_active_rollout(o));
-    active
-        .map(|operation| {
-            let labels = vec![
-                ("operation", name_of(&operation.metadata).to_owned()),
-                ("state", format!("{:?}", State::of(operation, group))),
-            ];
-            (labels, count(Progress::whole(operation, group).percent()))
-        })
+    let rollout = |change: Change<'_>| {
+        let operation = change.operation.filter(|o| is_active_rollout(o))?;
+        let labels = vec![
+            ("operation", change.record.name),
+            ("state", format!("{:?}", change.state)),
+        ];
+        Some((labels, count(Progress::whole(operation, group).percent())))
+    };
+    group
+        .changes(time::now())
+        .into_iter()
+        .filter_map(rollout)
         .collect()
 }
 

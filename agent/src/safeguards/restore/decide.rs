@@ -36,9 +36,13 @@ pub(super) struct Evidence {
 /// A difference between the record and the control planes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Suspicion {
-    #[error("etcd was restored from a snapshot (its raft index decreased)")]
+    #[error(
+        "etcd was restored from a snapshot (its raft index decreased). A restore brings back requests that were canceled or completed"
+    )]
     IndexDecreased,
-    #[error("all control planes have rebooted, as after a power failure or an etcd restore")]
+    #[error(
+        "all control planes have rebooted, as after a power failure. Ichor saw no etcd restore, but cannot rule one out"
+    )]
     Rebooted,
     #[error("no control plane's Talos API is reachable, so an etcd restore cannot be ruled out")]
     Unreachable,
@@ -153,8 +157,7 @@ pub(crate) fn update(
                 .raft_index
                 .take_if(|_| suspicion == Suspicion::IndexDecreased);
             *record = advanced(record, &assessment.evidence);
-            let message =
-                "an administrator resumed the work that was held after a possible etcd restore";
+            let message = "an administrator resumed the held work";
             (
                 ConditionStatus::False,
                 RestoredReason::Acknowledged,
@@ -167,8 +170,7 @@ pub(crate) fn update(
                 _ => ConditionStatus::True,
             };
             let message = format!(
-                "removals, reboots, joins and configuration changes are held because {suspicion}. \
-             A restore brings back requests that were canceled or completed"
+                "removals, reboots, joins and configuration changes are held because {suspicion}"
             );
             (value, suspicion.reason(), message)
         };

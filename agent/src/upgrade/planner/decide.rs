@@ -60,6 +60,10 @@ impl Facts<'_> {
         let active = self.operations.iter().find(|o| is_active(o, &status));
         status.operation = active.map(TalosOperation::name_any);
         status.due = active.is_some();
+        if let Some(active) = active {
+            let continues = active.planned_for().is_some() && !active.is_superseded(self.cluster);
+            status.parent = continues.then(|| active.name_any());
+        }
         let mut check = UpgradeCheck {
             status,
             condition: None,
@@ -71,6 +75,8 @@ impl Facts<'_> {
                 None => self.next(&mut check),
             });
         }
+        // A hold or a blocker ends the upgrade, and so does its last step.
+        check.status.parent.take_if(|_| !check.status.due);
         check
     }
 
@@ -236,7 +242,12 @@ impl Facts<'_> {
         let partial = hold
             .and_then(|hold| ichor_upgrade::without_skipped(self.cluster, self.machines, hold))
             .filter(|_| self.failed().is_none());
-        if plan.is_up_to_date() {
+        // A skipped machine can report the new version although its components do not run.
+        let is_broken = |m: &TalosMachine| {
+            let mut skipped = check.status.hold.iter().flat_map(|hold| &hold.machines);
+            skipped.any(|name| *name == m.name_any()) && !is_off(m) && !m.is_serving()
+        };
+        if plan.is_up_to_date() && !self.members().any(is_broken) {
             check.status.hold = None;
         } else if partial.is_none()
             && let Some(stopped) = self.stopped(&plan, &mut check.status)
@@ -305,10 +316,11 @@ impl Facts<'_> {
 
     fn stopped(&self, plan: &Plan, status: &mut UpgradeStatus) -> Option<(Reason, String)> {
         if self.cluster.restore_hold().is_some() {
-            return Some((
-                Reason::Restored,
-                "the upgrade is held, because etcd may have been restored".to_owned(),
-            ));
+            let message = format!(
+                "the upgrade is held, because {}",
+                self.cluster.restore_cause()
+            );
+            return Some((Reason::Restored, message));
         }
         if let Some(failed) = self.failed().filter(|_| status.hold.is_none()) {
             status.operation = Some(failed.name_any());
@@ -405,6 +417,11 @@ impl Facts<'_> {
                 .annotations_mut()
                 .insert(names::SKIP.to_owned(), hold.machines.join(","));
         }
+        let parent = status
+            .parent
+            .clone()
+            .map(|name| (names::PARENT.to_owned(), name));
+        operation.annotations_mut().extend(parent);
         plan.request(hop, self.machines, &mut operation.spec);
         operation
     }

@@ -164,7 +164,7 @@ impl Advisor<'_> {
     }
 
     pub(super) fn credentials(&self) -> Advice {
-        self.doctor("To see the commands that renew the talosconfig:")
+        self.doctor("After a rotation of the Talos CA, the agent needs a talosconfig from the new CA. To see the commands that renew the talosconfig:")
     }
 
     pub(super) fn not_wiped(&self, entry: &NotWiped) -> Advice {

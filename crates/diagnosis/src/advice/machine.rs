@@ -289,8 +289,16 @@ Some(Ready::IdentityMismatch) => self.run(
             return advice;
         }
         let selector = format!("spec.nodeName={}", node_of(machine).unwrap_or_default());
+        let since = machine
+            .unready_control_plane()
+            .map(|c| &c.last_transition_time);
+        let text = if self.group.age(since) < std::time::Duration::from_mins(2) {
+            "Control plane pods can take two minutes to start. To see their state:"
+        } else {
+            "To see the state of the control plane pods:"
+        };
         Advice::run(
-            "Control plane pods can take two minutes to start. To see their state:",
+            text,
             Command::new("kubectl get pods -n kube-system -l tier=control-plane")
                 .flag("--field-selector", selector),
             &self.reader.given.flags(),

@@ -208,7 +208,7 @@ impl Advisor<'_> {
                 reboot,
             ));
         }
-        let exists = |name: &str| self.group.patches.is_empty() || self.group.patch(name).is_some();
+        let exists = |name: &str| !self.group.has_patches || self.group.patch(name).is_some();
         let suspects = Suspects::of(machine, self.group, exists);
         let removed = suspects.removed.as_ref().unwrap_or(first);
         if suspects.is_undoing {

@@ -83,6 +83,9 @@ impl Advisor<'_> {
             Some(RestoredReason::ControlPlanesUnreachable) => {
                 "The held work continues automatically if the agent reaches the control planes and finds that etcd was not restored."
             }
+            Some(RestoredReason::AllControlPlanesRebooted) => {
+                "If nobody has restored etcd, the held work is the work that was pending before the outage."
+            }
             _ => "An etcd restore can bring back requests that were canceled or completed.",
         };
         let resume = self.run(

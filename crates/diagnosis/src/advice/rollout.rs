@@ -142,7 +142,10 @@ impl Advisor<'_> {
     }
 
     fn unavailable_workers(&self, operation: &TalosOperation) -> Advice {
-        let stored = operation.obstacle().map(|o| o.machines.clone());
+        let stored = operation
+            .obstacle()
+            .filter(|o| o.reason == Reason::MaxUnavailable);
+        let stored = stored.map(|obstacle| obstacle.machines.clone());
         let mut down = stored.unwrap_or_default();
         // Earlier releases did not store the machines, and a rollout with one in flight has no obstacle.
         if down.is_empty() {

@@ -39,11 +39,27 @@ impl Advisor<'_> {
         ))
     }
 
+    /// Advice to undo the upgrade that has skipped a machine, if the machine is broken on that version.
+    pub(super) fn undo_skipped(&self) -> Option<Advice> {
+        let cluster = self.group.cluster?;
+        let mut skipped = cluster.upgrade_hold()?.machines.iter();
+        let name = skipped.find(|name| {
+            self.group.machine(name).is_some_and(|m| {
+                !m.is_serving() && ichor_upgrade::plan(cluster, [m]).is_up_to_date()
+            })
+        })?;
+        let last = cluster.upgrade_history().last()?;
+        let change = self.last_upgrade(last.component, None)?;
+        let condition = format!("Repair {name}. If the upgrade is the cause,");
+        self.undo(&condition, Subject::Change(change))
+    }
+
     pub(super) fn upgrade(&self, reason: Reason) -> Advice {
         let text = match reason {
             _ if !ichor_api::reason::Reason::from(reason).is_obstacle() => {
                 return Advice::note(AUTOMATIC);
             }
+            Reason::MachineSkipped if let Some(undo) = self.undo_skipped() => return undo,
             Reason::MachineSkipped if let Some(pin) = self.pin_skipped() => {
                 return self.resume_upgrades(REPAIR).or([pin]);
             }

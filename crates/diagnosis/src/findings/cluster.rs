@@ -19,15 +19,13 @@ use crate::{Finding, Group, Subject};
 /// How long a user may take between adding one control plane and removing or adding the next.
 const BETWEEN_STEPS: Duration = Duration::from_mins(10);
 
-/// The hold on all work after a possible etcd restore.
+/// The hold on all work after an etcd restore, or after an outage that may hide one.
 pub fn restore_hold<'a>(group: &Group<'a>) -> Option<Finding<'a>> {
     let cluster = group.cluster.filter(|c| c.restore_hold().is_some())?;
     let condition = cluster.condition(RESTORED);
-    let message = condition.map_or(
-        "all work is held because etcd may have been restored",
-        |c| &c.message,
-    );
-    let finding = Subject::Cluster.finding(group.name, Reason::Restored, message);
+    let brief = || format!("all work is held because {}", cluster.restore_cause());
+    let message = condition.map_or_else(brief, |c| c.message.clone());
+    let finding = Subject::Cluster.finding(group.name, cluster.restore_reason(), message);
     Some(finding.since(condition.map(|c| &c.last_transition_time)))
 }
 
@@ -65,7 +63,7 @@ pub fn obstacles(cluster: &TalosCluster, clock: Clock) -> Vec<String> {
     use ClusterReason::{AbandonedRemoval, NoMachines, NotWipedSeenAgain};
     let blocks = |matter: &Finding<'_>| match ClusterReason::of(matter.on.reason) {
         Some(reason) => !matches!(reason, AbandonedRemoval | NoMachines | NotWipedSeenAgain),
-        None => matches!(matter.on.reason, Reason::Restored | Reason::ObserveMode),
+        None => matter.on.reason == Reason::ObserveMode || matter.is_restore_hold(),
     };
     let groups = crate::group([cluster], [], None);
     let found = groups.iter().flat_map(|group| {

@@ -7,6 +7,7 @@ use ichor_api::conditions::{
     CONFIG_APPLIED, ConfigurationReason, JOINING, MachineReadyReason, READY, REMOVAL,
 };
 use ichor_api::reason::Reason;
+use ichor_api::upgrade::Component;
 use ichor_api::{Condition, TalosMachine};
 use ichor_rules::availability::is_off;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -72,8 +73,11 @@ pub fn join(machine: &TalosMachine) -> Option<Finding<'_>> {
     }
     let is_requested = machine.spec.approved && machine.spec.join.is_some();
     let message = "join requested; waiting for the agent";
+    let ready = machine.condition(READY);
+    let probe = ready.filter(|ready| ready.observed_generation == machine.metadata.generation);
+    let since = probe.map(|ready| &ready.last_transition_time);
     (is_requested && matches!(machine.ready_reason()?, Maintenance | NotApproved))
-        .then(|| subject.finding(name, Reason::Pending, message))
+        .then(|| subject.finding(name, Reason::Pending, message).since(since))
 }
 
 /// Whether the machine's join is neither blocked nor overdue, so that it need not be healthy yet.
@@ -163,4 +167,32 @@ pub fn unready(machine: &TalosMachine) -> Option<Finding<'_>> {
         finding.on.message = format!("{name} is unreachable, and has the annotation may-be-off");
     }
     (!is_healthy).then_some(finding)
+}
+
+/// The version of a machine that is off, if that version is newer than the machine's target.
+pub(crate) fn undone_release(machine: &TalosMachine, group: &Group<'_>) -> Option<String> {
+    let cluster = group.cluster.filter(|_| is_off(machine))?;
+    Component::ALL.into_iter().find_map(|component| {
+        let target = match component {
+            Component::Talos => cluster.talos_target(machine),
+            Component::Kubernetes => cluster.target_version(component),
+        };
+        let running = ichor_upgrade::running::version(machine, component)?;
+        (running > target?.parse().ok()?).then(|| format!("{component} {running}"))
+    })
+}
+
+/// Adds to `finding` that its machine boots a release that the spec has given up.
+pub(super) fn with_undone_release<'a>(
+    mut finding: Finding<'a>,
+    machine: &TalosMachine,
+    group: &Group<'_>,
+) -> Finding<'a> {
+    if let Some(release) = undone_release(machine, group) {
+        let name = &finding.on.name;
+        finding.on.message = format!(
+            "{name} is powered off, and still has {release}, which is newer than its target"
+        );
+    }
+    finding
 }

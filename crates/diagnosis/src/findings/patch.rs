@@ -30,15 +30,28 @@ pub fn machines(patch: &TalosConfigPatch) -> &[PatchedMachine] {
 
 /// The condition that makes a patch a finding. No other patch affects the diagnosis.
 pub fn problem(patch: &TalosConfigPatch) -> Option<&Condition> {
-    readiness(patch).filter(|ready| ready.reason == PatchReason::Unusable)
+    use ichor_api::reason::Reason::{Conflict, Refused, Unusable};
+    readiness(patch).filter(|ready| matches!(ready.reason, Unusable | Refused | Conflict))
 }
 
-pub(super) fn unusable<'a>(patch: &'a TalosConfigPatch, group: &Group<'_>) -> Option<Finding<'a>> {
+/// The patch's problem, unless `found` reports a machine that has refused the patch. In `Observe`
+/// mode, a machine reports only that mode.
+pub(super) fn blocked<'a>(
+    patch: &'a TalosConfigPatch,
+    found: &[Finding<'_>],
+    group: &Group<'_>,
+) -> Option<Finding<'a>> {
     let (ready, name) = (problem(patch)?, name_of(&patch.metadata));
     let belongs = namespace_of(&patch.metadata) == group.namespace
         && patch.spec.cluster_ref.name == group.name;
     let message = format!("TalosConfigPatch {name} is not applied: {}", ready.message);
-    belongs.then(|| Subject::Patch(patch).finding(name, ready.reason, message))
+    let is_reported = machines(patch).iter().any(|target| {
+        let mut of_machine = found.iter().filter(|f| f.on.name == target.name);
+        target.state == PatchState::Refused && of_machine.any(|f| f.needs_action(group))
+    });
+    let is_unusable = ready.reason == PatchReason::Unusable;
+    (belongs && (is_unusable || !is_reported))
+        .then(|| Subject::Patch(patch).finding(name, ready.reason, message))
 }
 
 /// Whether a pause or a closed window holds the machine's patches.

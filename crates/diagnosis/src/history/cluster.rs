@@ -6,7 +6,8 @@ use ichor_api::obstacle::Obstacle;
 use ichor_api::overrides::OverrideState;
 use ichor_text::abridged;
 
-use super::{Log, Present, operations};
+use super::{Log, operations};
+use crate::State;
 
 impl Log<'_, '_> {
     pub(super) fn restore(&mut self) {
@@ -47,7 +48,7 @@ impl Log<'_, '_> {
             Some(RestoredReason::ControlPlanesUnreachable) => {}
             _ => {
                 let cause = Obstacle::new(condition.reason, "");
-                self.follow(change, Present::blocked(cause, None));
+                self.follow(change, (State::NeedsAction, Some(cause), None));
             }
         }
     }

@@ -8,7 +8,7 @@ use ichor_api::history::ChangeType::{
     KubernetesUpgrade, Patch, PatchDeletion, Reboot, Rollback, TalosUpgrade,
 };
 
-use super::{Log, Present, bound, has_reached, set_cause};
+use super::{Log, bound, has_reached, set_cause};
 use crate::age::seconds_between;
 use crate::suspects::Suspects;
 use crate::{State, Subject, findings};
@@ -53,6 +53,19 @@ impl<'g> Log<'_, 'g> {
                     .iter()
                     .all(|end| *end >= record.changed_at)
         };
+        let is_undone = |change: &&ChangeRecord| {
+            let mut all = self.changes.iter();
+            all.any(|undo| {
+                undo.undoes.as_ref() == Some(&change.name)
+                    || undo.reverts.as_ref() == Some(&change.id)
+            })
+        };
+        let undone: Vec<_> = self
+            .changes
+            .iter()
+            .filter(is_undone)
+            .map(|c| c.id.clone())
+            .collect();
         for change in self.changes.iter_mut() {
             let is_suspect = match change.type_ {
                 Patch if edits.contains(&change.id) && suspects.is_undoing => {
@@ -68,21 +81,27 @@ impl<'g> Log<'_, 'g> {
                 TalosUpgrade | KubernetesUpgrade | Rollback | Reboot => was_running(change, 0),
                 _ => false,
             };
-            let is_explained = self.present.get(&change.id).is_some_and(|present| {
-                present.state == State::NeedsAction
-                    && present.cause.iter().any(|c| c.reason != cause.reason)
+            let present = self.present.get(&change.id);
+            let is_explained = present.is_some_and(|(state, wait, _)| {
+                *state == State::NeedsAction && wait.iter().any(|c| c.reason != cause.reason)
             });
             let is_replaced = change.cause.as_ref().is_none_or(|old| {
                 change.result.is_none()
                     && !is_explained
                     && (old.machine.is_empty() || old.reason != cause.reason)
             });
-            if is_suspect && is_lasting && is_replaced {
+            // A quick undo ends the loss before it has lasted.
+            if is_suspect && (is_lasting || undone.contains(&change.id)) && is_replaced {
                 set_cause(change, cause.clone());
                 bound(change);
             }
             if is_suspect && is_reported && !is_explained {
-                let present = Present::blocked(cause.clone(), Some(loss.clone()));
+                let state = match present {
+                    _ if loss.needs_action(self.group) => State::NeedsAction,
+                    Some((state, ..)) => *state,
+                    None => change.result.map_or(State::Waiting, |_| State::Done),
+                };
+                let present = (state, Some(cause.clone()), Some(loss.clone()));
                 self.present.insert(change.id.clone(), present);
             }
         }

@@ -1,8 +1,6 @@
 //! Records joins and removals.
 
-use ichor_api::TalosMachine;
 use ichor_api::cluster::RemovalOutcome;
-use ichor_api::conditions::JOINING;
 use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -101,38 +99,43 @@ impl Log<'_, '_> {
     pub(super) fn joins(&mut self) {
         let mut open = self.unfinished(|own| own.type_ == ChangeType::Join);
         for machine in self.group.machines.iter().filter(|m| !m.is_being_deleted()) {
-            let Some(joining) = machine.condition(JOINING) else {
+            let (name, step) = (name_of(&machine.metadata), join(machine));
+            let last = machine.status.as_ref().and_then(|s| s.last_join.as_deref());
+            let is_requested = machine.spec.approved
+                && machine.spec.join.is_some()
+                && machine.identity().node_id.is_none();
+            let end = last.and_then(|last| last.finished_at.as_ref());
+            let is_open = step.is_some() || (is_requested && end.is_none());
+            let start = last
+                .filter(|_| is_open == end.is_none())
+                .map(|last| &last.started_at);
+            let earlier = open.extract_if(.., |change| change.name == name).next();
+            let is_recorded = self.changes.iter().any(|change| {
+                change.type_ == ChangeType::Join
+                    && change.name == name
+                    && change.finished_at.as_ref() >= end
+            });
+            let new = (is_open || (end.is_some() && !is_recorded)).then(|| {
+                let (start, uid) = (start.unwrap_or(&self.now), &machine.metadata.uid);
+                let id = format!("{}/{}", uid.as_deref().unwrap_or(name), start.0.as_second());
+                on_machine(id, ChangeType::Join, name, start)
+            });
+            let Some(mut change) = earlier.or(new) else {
                 continue;
             };
-            let (name, since) = (name_of(&machine.metadata), &joining.last_transition_time);
-            let change = open
-                .extract_if(.., |own| own.name == name)
-                .next()
-                .unwrap_or_else(|| {
-                    let id = format!(
-                        "{}/{}",
-                        machine.metadata.uid.as_deref().unwrap_or(name),
-                        since.0.as_second()
-                    );
-                    on_machine(id, ChangeType::Join, name, since)
-                });
-            self.follow(change, self.assess(join(machine).as_slice()));
-        }
-        for mut change in open {
-            let is_wanted = |m: &&TalosMachine| m.spec.approved && !m.is_being_deleted();
-            match self.group.machine(&change.name).filter(is_wanted) {
-                Some(machine)
-                    if machine.identity().node_id.is_some() && machine.maintenance().is_none() =>
-                {
-                    change.done = 1;
-                    self.finish(change, ChangeResult::Complete, None);
-                }
-                // The machine's next probe records its identity.
-                Some(machine) if machine.spec.join.is_some() => {
-                    _ = self.follow(change, self.assess(&[]));
-                }
-                _ => self.finish(change, ChangeResult::Canceled, None),
+            let has_joined = end >= Some(&change.started_at)
+                || (machine.identity().node_id.is_some() && machine.maintenance().is_none());
+            if is_open {
+                self.follow(change, self.assess(step.as_slice()));
+            } else if has_joined {
+                change.done = 1;
+                self.finish(change, ChangeResult::Complete, end);
+            } else {
+                open.push(change);
             }
+        }
+        for change in open {
+            self.finish(change, ChangeResult::Canceled, None);
         }
     }
 }

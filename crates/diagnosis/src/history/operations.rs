@@ -36,16 +36,26 @@ fn type_of(operation: &TalosOperation) -> Option<ChangeType> {
     )
 }
 
-/// The record of what `operation` requests, as far as the objects still tell it.
+pub(super) fn id(operation: &TalosOperation) -> Option<&String> {
+    let meta = &operation.metadata;
+    meta.uid.as_ref().or(meta.name.as_ref())
+}
+
+/// The record of what `operation` requests.
 pub fn request(operation: &TalosOperation, group: &Group<'_>) -> Option<ChangeRecord> {
     let (meta, status) = (&operation.metadata, operation.status.as_ref());
     let finished_at = status.and_then(|s| s.finished_at.as_ref());
     let began = status.and_then(|s| s.started_at.as_ref());
     let at = began.or(meta.creation_timestamp.as_ref()).or(finished_at)?;
-    let id = meta.uid.clone().or(meta.name.clone())?;
-    let mut change = ChangeRecord::new(id, type_of(operation)?, KIND, name_of(meta), at.clone());
+    let mut change = ChangeRecord::new(
+        id(operation)?.clone(),
+        type_of(operation)?,
+        KIND,
+        name_of(meta),
+        at.clone(),
+    );
     (change.from, change.to) = progress::versions(operation, group);
-    change.extensions = progress::extensions(operation, group);
+    change.extensions = status.and_then(|s| s.talos.as_ref()?.extensions.clone());
     change.undoes = operation.undoes().map(str::to_owned);
     if let Some(machine) = single_machine(operation) {
         (change.machines, change.total) = (vec![machine.to_owned()], 1);
@@ -141,6 +151,7 @@ impl<'g> Log<'_, 'g> {
             _ if status.is_some_and(|s| s.superseded) => ChangeResult::Superseded,
             OperationPhase::Complete => ChangeResult::Complete,
             _ if operation.is_being_deleted() => ChangeResult::Canceled,
+            OperationPhase::Canceled => ChangeResult::Superseded,
             _ => ChangeResult::Failed,
         };
         if result == ChangeResult::Failed && change.cause.is_none() {

@@ -20,7 +20,8 @@ pub struct Pace {
 
 impl Pace {
     /// Ignores upgrades that were interrupted. A slow drain is likely to happen again, and counts.
-    pub fn of(changes: &[ChangeRecord]) -> Self {
+    pub fn of<'c>(changes: impl IntoIterator<Item = &'c ChangeRecord>) -> Self {
+        let changes = Vec::from_iter(changes);
         let median = |type_| {
             let smooth = changes.iter().rev().filter(|own| {
                 (own.type_, own.result) == (type_, Some(ChangeResult::Complete))

@@ -1,19 +1,19 @@
 //! Records each edit and deletion of a TalosConfigPatch, until the machines have followed it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::conditions::{ConfigurationReason, PatchReason, TRIAL_UNHEALTHY, TrialReason};
 use ichor_api::config_patch::{PatchState, PatchedMachine};
-use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
+use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType, PatchChange};
 use ichor_api::machine::EntryState;
 use ichor_api::obstacle::Obstacle;
 use ichor_api::target::MachineTarget;
 use ichor_api::{TalosConfigPatch, TalosMachine};
-use ichor_machine_config::{is_from_patch, on_record};
+use ichor_machine_config::{is_from_patch, on_record, title};
 use ichor_rules::availability::is_off;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::{Log, MORE, Present, bound_names, has_reached, number};
+use super::{Log, MORE, Outlook, bound_names, has_reached, number};
 use crate::findings::patch::{LISTED, is_removing, machines, readiness};
 use crate::objects::{name_of, namespace_of};
 use crate::{State, Subject, findings};
@@ -26,8 +26,10 @@ pub struct PatchSummary {
     namespace: String,
     cluster: String,
     name: String,
-    /// The UID and the generation.
+    /// The UID, the generation, and the version of the Secret if its edit began the change.
     revision: String,
+    /// What the agent has recorded about this revision.
+    change: Option<PatchChange>,
     /// Set if the patch was never edited.
     created_at: Option<Time>,
     /// The `Ready` condition of this revision.
@@ -38,7 +40,6 @@ pub struct PatchSummary {
     pending: Vec<String>,
     done: i32,
     total: i32,
-    is_secret: bool,
     /// Set if the status does not list all machines.
     unlisted: Option<MachineTarget>,
 }
@@ -61,17 +62,19 @@ impl PatchSummary {
             .and_then(|s| s.applied)
             .unwrap_or_default();
         let refusal = all.iter().find(|own| own.state == PatchState::Refused);
+        let uid = meta.uid.as_deref().unwrap_or_default();
+        let generation = meta.generation.unwrap_or_default();
+        let change = patch.status.as_ref().and_then(|s| s.change.clone());
+        let change = change.filter(|change| change.generation == generation);
+        let secret = change.as_ref().and_then(|c| c.secret_version.clone());
         Self {
-            is_secret: patch.spec.patch_from.is_some(),
             unlisted: (all.len() >= LISTED).then(|| patch.spec.target.clone()),
             namespace: namespace_of(meta).to_owned(),
             cluster: patch.spec.cluster_ref.name.clone(),
             name: name_of(meta).to_owned(),
-            revision: format!(
-                "{}/{}",
-                meta.uid.as_deref().unwrap_or_default(),
-                meta.generation.unwrap_or_default()
-            ),
+            revision: format!("{uid}/{generation}")
+                + &secret.map(|v| format!("/{v}")).unwrap_or_default(),
+            change,
             created_at: meta
                 .creation_timestamp
                 .clone()
@@ -118,6 +121,15 @@ fn failed_trial(machine: &TalosMachine, patch: &str) -> Option<String> {
     Some(format!("trial reverted: {cause}"))
 }
 
+/// Whether `machine` is receiving a change that `patch` has no part in.
+fn is_sending_other(machine: &TalosMachine, patch: &str) -> bool {
+    let mut sent = on_record(machine).iter().filter(|e| e.is_open()).peekable();
+    let reason = findings::configuration(machine).map(|finding| finding.on.reason);
+    reason == Some(ConfigurationReason::Sending.into())
+        && sent.peek().is_some()
+        && sent.all(|entry| !entry.patch.is_empty() && !is_from_patch(entry, patch))
+}
+
 impl<'g> Log<'_, 'g> {
     /// `known` has the last recorded revision of each patch.
     pub(super) fn patches(&mut self, all: &[PatchSummary], known: &mut BTreeMap<String, String>) {
@@ -135,6 +147,17 @@ impl<'g> Log<'_, 'g> {
                 }
                 _ => {}
             }
+        }
+        // Without a stored history, only the machines know of a deleted patch.
+        if known.is_empty() && self.changes.iter().all(|change| !change.is_patch()) {
+            let entries = self
+                .group
+                .machines
+                .iter()
+                .filter(|m| !is_off(m))
+                .flat_map(|m| on_record(m));
+            let deleted = entries.filter(|e| !e.patch.is_empty() && !own.contains_key(&e.patch));
+            known.extend(deleted.map(|entry| (entry.patch.clone(), entry.patch.clone())));
         }
         known.retain(|name, revision| {
             own.contains_key(name) || {
@@ -178,22 +201,20 @@ impl<'g> Log<'_, 'g> {
                     }
                     None => Obstacle::new(reason, ""),
                 };
-                Some(Present::blocked(cause, None))
+                Some((State::NeedsAction, Some(cause), None))
             }
-            _ => Some(self.configuring(&patch.pending)),
+            _ => Some(self.configuring(&patch.name, &patch.pending)),
         };
         let mut change = match self
             .unfinished(|own| own.kind == KIND && own.name == patch.name)
             .pop()
         {
             Some(open) => open,
-            None if known == Some(&patch.revision)
-                && !(is_rolling_out && self.has_new_secret(patch)) =>
-            {
+            None if known == Some(&patch.revision) => {
                 // A conflict or a new machine can stop a patch after its rollout.
                 let mut edits = self.changes.iter().filter(|c| c.type_ == ChangeType::Patch);
                 let last = edits.rfind(|c| c.name == patch.name).map(|c| c.id.clone());
-                let blocked = present.filter(|present| present.state == State::NeedsAction);
+                let blocked = present.filter(|present| present.0 == State::NeedsAction);
                 self.present.extend(last.zip(blocked));
                 return true;
             }
@@ -205,11 +226,23 @@ impl<'g> Log<'_, 'g> {
                     .as_ref()
                     .or(since.as_ref())
                     .filter(|_| known.is_none());
-                let start = earlier.unwrap_or(&self.now).clone();
+                let recorded = patch.change.as_ref().map(|change| &change.started_at);
+                let start = recorded.or(earlier).unwrap_or(&self.now).clone();
                 let id = format!("{}/{}", patch.revision, start.0.as_second());
                 ChangeRecord::new(id, ChangeType::Patch, KIND, &patch.name, start)
             }
         };
+        if let Some(recorded) = &patch.change {
+            let last = self.last_change(&change);
+            // An edit that only gives consent continues the change before it.
+            let unapplied = last.filter(|last| recorded.paths.is_empty() && last.done < last.total);
+            change
+                .paths
+                .clone_from(unapplied.map_or(&recorded.paths, |last| &last.paths));
+            change.reverts = last
+                .filter(|_| recorded.reverts)
+                .map(|last| last.id.clone());
+        }
         change.machines.clone_from(&patch.reached);
         (change.done, change.total) = (patch.done, patch.total);
         if let Some(target) = &patch.unlisted {
@@ -227,22 +260,18 @@ impl<'g> Log<'_, 'g> {
         if let Some(present) = present {
             return self.follow(change, present);
         }
+        // A refusal without a failed trial changed no machine, and has been resolved.
+        change
+            .cause
+            .take_if(|c| c.reason == PatchReason::Refused && c.message.is_empty());
         self.finish(change, ChangeResult::Complete, since.as_ref());
         true
     }
 
-    /// A new Secret starts a rollout without a new generation. So does a new machine, which has no older values.
-    fn has_new_secret(&self, patch: &PatchSummary) -> bool {
-        let mut entries = patch
-            .pending
-            .iter()
-            .filter_map(|name| self.group.machine(name))
-            .flat_map(on_record);
-        patch.is_secret
-            && entries.any(|own| {
-                own.patch == patch.name
-                    && (own.state == EntryState::Applied || !own.replaces.is_empty())
-            })
+    /// The change of the same patch before `change`.
+    fn last_change(&self, change: &ChangeRecord) -> Option<&ChangeRecord> {
+        let mut all = self.changes.iter();
+        all.rfind(|other| other.is_patch() && other.name == change.name && other.id != change.id)
     }
 
     fn deletion(&mut self, mut change: ChangeRecord) -> bool {
@@ -260,22 +289,37 @@ impl<'g> Log<'_, 'g> {
         let pending: Vec<_> = pending.map(|m| name_of(&m.metadata).to_owned()).collect();
         if change.total == 0 {
             (change.machines, change.total) = (pending.clone(), number(pending.len()));
+            let entries = self.group.machines.iter().flat_map(|m| on_record(m));
+            let titles = entries
+                .filter(|e| e.patch == change.name)
+                .map(|e| title(&e.map, &e.key));
+            change.paths = Vec::from_iter(titles.collect::<BTreeSet<_>>());
+            // The deletion of a patch that was never edited undoes its creation.
+            if let Some(last) = self
+                .last_change(&change)
+                .filter(|_| change.id.ends_with("/1/deletion"))
+            {
+                (change.reverts, change.paths) = (Some(last.id.clone()), last.paths.clone());
+            }
         }
         change.done = (change.total - number(pending.len())).max(0);
         if pending.is_empty() {
             self.finish(change, ChangeResult::Complete, None);
             return true;
         }
-        self.follow(change, self.configuring(&pending))
+        let present = self.configuring(&change.name, &pending);
+        self.follow(change, present)
     }
 
     /// The state of a change that `machines` lack. Their losses belong to the changes that they have.
-    fn configuring(&self, machines: &[String]) -> Present<'g> {
+    fn configuring(&self, patch: &str, machines: &[String]) -> Outlook<'g> {
         let is_truncated = machines.last().is_some_and(|last| last == MORE);
         let found = self.findings.iter().filter_map(|finding| {
             let is_listed = machines.contains(&finding.on.name);
             match finding.subject {
                 Subject::Damaged(_) => None,
+                // A setting that restarts nothing is sent while other patches wait.
+                Subject::Configuration(machine) if is_sending_other(machine, patch) => None,
                 // `Waiting` also stands for a pause or a closed window.
                 Subject::Configuration(machine) if is_listed || is_truncated => {
                     findings::gated_configuration(machine)

@@ -76,7 +76,7 @@ webhooks:
       - *not-the-agent
       - *changes-something
       - name: not-finished
-        expression: request.operation != 'DELETE' || !(oldObject.?status.?phase.orValue('') in ['Complete', 'Failed'])
+        expression: request.operation != 'DELETE' || !(oldObject.?status.?phase.orValue('') in ['Complete', 'Failed', 'Canceled'])
       - name: gitops-or-holder
         expression: >-
           request.userInfo.username in 'system:serviceaccount:argocd:argocd-application-controller,system:serviceaccount:flux-system:kustomize-controller,system:serviceaccount:flux-system:helm-controller,system:serviceaccount:flux-system:flux-operator'.split(',')

@@ -3,7 +3,7 @@
 mod deleted;
 mod source;
 
-use ichor_api::history::{ChangeRecord, ChangeType};
+use ichor_api::history::ChangeRecord;
 use ichor_api::{TalosConfigPatch, TalosConfigPatchSpec, names};
 use ichor_diagnosis::advice::is_unedited;
 use ichor_diagnosis::findings::patch::pending;
@@ -27,7 +27,7 @@ use crate::ui::io::Io;
 use crate::view::config::plan;
 use crate::view::undo::{Report, headline};
 use crate::watch::wait;
-use crate::watch::work::Released;
+use crate::watch::work;
 
 const UNTIL_THE_MERGE: &str = "The machines return after the merge. Until then the change can reach further machines, unless you add --override.";
 
@@ -51,9 +51,7 @@ pub async fn run(
     if options.keep_spec {
         return Err(Error::usage("--keep-spec applies only to an upgrade"));
     }
-    let is_own = |own: &&ChangeRecord| {
-        own.name == name && matches!(own.type_, ChangeType::Patch | ChangeType::PatchDeletion)
-    };
+    let is_own = |record: &&ChangeRecord| record.name == name && record.is_patch();
     let run = Run {
         session,
         scene,
@@ -85,8 +83,7 @@ pub async fn run(
             "Nothing is left to undo, because that commit restored the earlier state of patch {name}. To apply the change again, revert the commit in Git."
         );
         let mut done = Done::unchanged(report, notice, io);
-        let released = Released::Patch(scene.name().to_owned(), name.to_owned());
-        done.code = released.follow(session, options.watch, io).await?;
+        done.code = work::patches(session, scene.name(), [name], options.watch, io).await?;
         return Ok(done);
     }
     if past.is_some_and(|past| run.is_restored(past)) {
@@ -472,9 +469,7 @@ impl Run<'_> {
             io,
         )
         .await?;
-        Released::Patch(self.scene.name().to_owned(), self.name.to_owned())
-            .follow(self.session, true, io)
-            .await
+        work::patches(self.session, self.scene.name(), [self.name], true, io).await
     }
 
     /// Whether `undo --override` has created the patch, and no sync has changed it since.

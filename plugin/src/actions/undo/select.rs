@@ -2,6 +2,7 @@
 
 use ichor_api::history::{ChangeRecord, ChangeType};
 use ichor_api::upgrade::Component;
+use ichor_diagnosis::change::title;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 use ichor_upgrade::undo::component;
@@ -11,7 +12,6 @@ use crate::client::kinds::{Kind, Named};
 use crate::client::resources::name_of;
 use crate::client::session::Session;
 use crate::ui::error::{Error, ichor};
-use crate::view::history::title;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Chosen<'a> {
@@ -217,12 +217,10 @@ pub(super) fn previous<'a>(
     withdrawn: Option<&ChangeRecord>,
 ) -> Option<Chosen<'a>> {
     let facts = scene.facts();
-    let is_patch =
-        |own: &&ChangeRecord| matches!(own.type_, ChangeType::Patch | ChangeType::PatchDeletion);
     let upgrades = Component::ALL
         .into_iter()
         .filter_map(|own| facts.last_applied(own));
-    let all = upgrades.chain(scene.history.changes.iter().rfind(is_patch));
+    let all = upgrades.chain(scene.history.changes.iter().rfind(|c| c.is_patch()));
     let others = all.filter(|own| withdrawn.is_none_or(|withdrawn| withdrawn.id != own.id));
     Chosen::of(others.max_by_key(|own| &own.started_at)?, scene)
 }

@@ -2,6 +2,7 @@
 
 use ichor_api::upgrade::Component;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine};
+use ichor_diagnosis::change::describe;
 use ichor_machine_config::{ParsedPatch, assumed_record, wanted};
 use ichor_manifests::Severity;
 use ichor_text::shell::Command;
@@ -13,7 +14,6 @@ use super::assumed;
 use super::forecast::{Cluster, Forecast};
 use crate::plan::upgrade::untested;
 use crate::view::check::{Effect, Step};
-use crate::view::history::describe;
 
 /// The version in the spec. `None` if it is absent, or has a variable.
 pub fn version(cluster: &TalosCluster, component: Component) -> Option<Version> {

@@ -14,7 +14,7 @@ use crate::client::target::find;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::ui::output;
-use crate::watch::work::Released;
+use crate::watch::work;
 
 /// Reapply a machine's patches, overwriting changes made outside Ichor
 ///
@@ -50,7 +50,6 @@ pub async fn run(session: &Session, args: &ApplyArgs, io: &mut Io<'_>) -> Result
     session.tell(io);
     let message = format!("Overwrite requested: the agent will reapply the patches to {name}.");
     audit::done(session, "config-apply", &machine, &message, io).await?;
-    Released::Machine(machine.spec.cluster_ref.name.clone(), name.to_owned())
-        .follow(session, args.follow.watch, io)
-        .await
+    let cluster = &machine.spec.cluster_ref.name;
+    work::cluster(session, cluster, Some(&machine), args.follow.watch, io).await
 }

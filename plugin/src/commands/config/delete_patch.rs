@@ -18,7 +18,7 @@ use crate::plan::write::Action;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::watch::wait;
-use crate::watch::work::Released;
+use crate::watch::work;
 
 /// Delete configuration patches
 ///
@@ -69,9 +69,7 @@ pub async fn run(session: &Session, args: &DeletePatchArgs, io: &mut Io<'_>) -> 
         && let Some((cluster, name)) = followed.pop()
     {
         wait::for_sync(session, Action::DeletePatch, name, Value::is_null, io).await?;
-        code = Released::Patch(cluster, name.clone())
-            .follow(session, true, io)
-            .await?;
+        code = work::patches(session, &cluster, [&**name], true, io).await?;
     }
     Ok(code)
 }

@@ -28,7 +28,7 @@ use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::ui::{interrupt, output};
 use crate::watch::wait;
-use crate::watch::work::Released;
+use crate::watch::work;
 
 /// Edit a configuration patch
 ///
@@ -91,9 +91,14 @@ pub async fn run(session: &Session, args: &UpdatePatchArgs, io: &mut Io<'_>) -> 
         live == text || (text.contains("${") && live != before.spec.patch)
     };
     wait::for_sync(session, ACTION, &args.name, has_change, io).await?;
-    Released::Patch(before.spec.cluster_ref.name, args.name.clone())
-        .follow(session, true, io)
-        .await
+    work::patches(
+        session,
+        &before.spec.cluster_ref.name,
+        [&*args.name],
+        true,
+        io,
+    )
+    .await
 }
 
 struct Update<'a> {

@@ -1,9 +1,9 @@
 //! States the risk before work continues past a damaged machine: `resume --skip` and `--accept-loss`.
 
-use ichor_api::{TalosMachine, TalosOperation, names};
+use ichor_api::{TalosMachine, TalosOperation};
 use ichor_diagnosis::advice::next_at_risk;
+use ichor_diagnosis::holds::{HoldKind, Holder, release};
 use ichor_diagnosis::{findings, objects};
-use serde_json::json;
 
 use crate::actions::audit;
 use crate::client::objects::Objects;
@@ -12,7 +12,6 @@ use crate::client::session::Session;
 use crate::client::target::find;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
-use crate::watch::work::Released;
 
 /// Warns if one of `machines` is damaged, and asks on a terminal.
 pub async fn skip(
@@ -32,25 +31,25 @@ pub async fn skip(
     }
 }
 
+/// Returns the name of the machine's cluster.
 pub async fn accept_loss(
     session: &Session,
     name: &str,
     yes: bool,
     io: &mut Io<'_>,
-) -> Result<Released, Error> {
+) -> Result<String, Error> {
     let machine = find(session, name).await?;
     let name = name_of(&machine.metadata);
     resources::check_agent(session, &machine.spec.cluster_ref.name).await?;
-    let Some(record) = findings::damage(&machine).and(machine.unaccepted_recovery()) else {
+    let Some(hold) = Holder::Machine(&machine).hold(HoldKind::Loss) else {
         return Err(Error::failed(format!("{name} has no loss to accept"))
             .hint("To see its state:", ichor("why", name)));
     };
     confirm(session, &machine, &[name], !yes, io).await?;
-    let patch = json!({"metadata": {"annotations": {names::ACCEPT_LOSS: record.token()}}});
-    resources::patch(session, &machine, patch).await?;
+    resources::patch(session, &machine, release([&hold])).await?;
     let line = format!("The loss of {name} is accepted, and no longer blocks other machines.");
     audit::done(session, "accept-loss", &machine, &line, io).await?;
-    Ok(Released::Cluster(machine.spec.cluster_ref.name.clone()))
+    Ok(machine.spec.cluster_ref.name.clone())
 }
 
 async fn confirm(

@@ -15,16 +15,15 @@ use crate::client::session::Session;
 use crate::client::target::find;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
-use crate::watch::work::Released;
 
-/// Skips machines in the operation `target`, or in the only rollout that they affect.
+/// Skips machines in the operation `target`, or in the only rollout that they affect. Returns its name.
 pub async fn run(
     session: &Session,
     target: Option<&str>,
     skip: &[String],
     yes: bool,
     io: &mut Io<'_>,
-) -> Result<Released, Error> {
+) -> Result<String, Error> {
     let mut machines = Vec::new();
     for name in skip {
         machines.push(find(session, name).await?);
@@ -92,7 +91,7 @@ pub async fn run(
             pin,
         );
     }
-    Ok(Released::Operation(name.to_owned()))
+    Ok(name.to_owned())
 }
 
 /// A worker outside the rollout affects it too, because it counts towards `maxUnavailable`.

@@ -19,12 +19,7 @@ pub async fn status(
     watch: bool,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let namespace = session.namespace.as_str();
     let mut operation = resources::operation(session, name).await?;
-    let cluster = Some(operation.spec.cluster_ref.name.as_str());
-    // The machines only improve the estimate.
-    let machines = resources::machines(session, Some(namespace), cluster).await;
-    let machines = machines.unwrap_or_default();
     session.tell(io);
     let mut display = Display::default();
     display.has_all_rows = !watch;
@@ -34,18 +29,17 @@ pub async fn status(
         match form {
             Some(form) => output::document(io, form, &operation)?,
             None if io.output == Some(Output::Name) => output::name(io, &operation),
-            None => print(session, &operation, &machines, display, io).await,
+            None => print(session, &operation, display, io).await,
         }
         return Ok(exit::DONE);
     }
     output::only(io.output, &output::TABLES, "status --watch")?;
-    crate::watch::operation::watch(session, &operation, io, |current, damaged, format| {
-        display.set_damaged(damaged);
+    crate::watch::operation::watch(session, &operation, io, |current, group, format| {
         let mut current = current.clone();
         current.metadata.managed_fields = None;
         let frame = match form {
             Some(form) => Frame::document(form, &current),
-            None => Frame::lines(lines(&mut display, &current, &machines, None, format))
+            None => Frame::lines(lines(&mut display, &current, group, None, format))
                 .explaining(Topic::of(&current)),
         };
         frame.ending(current.phase().is_over().then_some(exit::DONE))

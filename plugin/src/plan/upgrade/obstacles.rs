@@ -12,6 +12,7 @@ use ichor_api::reason::Reason;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosOperation, TalosOperationSpec};
 use ichor_diagnosis::history::{self, Pace};
+use ichor_diagnosis::objects::is_paused_by_user;
 use ichor_diagnosis::{State, group_all};
 use ichor_fleet::Request;
 use ichor_fleet::patch::Patching;
@@ -61,6 +62,11 @@ pub async fn check(session: &Session, preview: &mut Preview, cluster: &TalosClus
         }
     }
     preview.add_timing(cluster, Pace::of(&past.changes), session.clock());
+    if cluster.rollout().paused {
+        let resume = ichor("resume", format_args!("tcl/{name}"));
+        let note = format!("To continue automatic rollouts: {resume}{}", session.here());
+        preview.notes.insert(0, note);
+    }
     let notes = unseen.iter().map(|what| format!("Not checked: {what}"));
     preview.notes.extend(notes);
 }
@@ -203,20 +209,24 @@ impl Check<'_> {
             &snapshot.operations,
             None,
         ) {
-            let present = history::update(past, &group, None, session.clock().now);
-            let Some(change) = current
-                .metadata
-                .uid
-                .as_ref()
-                .and_then(|uid| present.get(uid))
-            else {
+            let all = history::update(past, &group, None, session.clock().now);
+            let change = all
+                .iter()
+                .find(|c| Some(&c.record.id) == current.metadata.uid.as_ref());
+            let Some((change, cause)) = change.and_then(|c| Some((c, c.wait.as_ref()?))) else {
                 continue;
             };
-            let Some(cause) = &change.cause else { continue };
             if change.state != State::Running && self.preview.waits.is_empty() {
                 self.preview.waits.push(cause.clone());
             }
-            if change.state == State::NeedsAction {
+            if is_paused_by_user(current) {
+                let resume = ichor("resume", &change.record.name);
+                let note = format!("To continue the paused upgrade: {resume}{}", session.here());
+                self.preview.notes.insert(0, note);
+            }
+            if change.state == State::NeedsAction
+                || change.finding.iter().any(|f| f.is_urgent(&group))
+            {
                 let here = session.here();
                 let message = format!(
                     "this upgrade has stopped. For the cause and the fix: kubectl ichor why{here}"

@@ -9,12 +9,12 @@ use ichor_api::operation::OperationPhase;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_diagnosis::State;
+use ichor_diagnosis::change::Change;
 use ichor_diagnosis::history::{MORE, has_reached};
 use ichor_diagnosis::operation::single_machine;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
-use super::Timeline;
 use crate::client::kinds::{Kind, Named};
 use crate::client::resources::{name_of, namespace_of};
 use crate::view::rollout::Machines;
@@ -61,6 +61,9 @@ pub struct Entry<'a> {
     /// The record in the format of a TalosHistory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) change: Option<&'a ChangeRecord>,
+    /// The change that this one undoes.
+    #[serde(skip)]
+    pub(super) undone: Option<&'a ChangeRecord>,
 }
 
 fn in_cluster(cluster: &TalosCluster) -> Entry<'_> {
@@ -132,13 +135,9 @@ fn scheduled_backups(cluster: &TalosCluster) -> impl Iterator<Item = Entry<'_>> 
 pub fn entries<'a>(
     clusters: &'a [TalosCluster],
     operations: &'a [TalosOperation],
-    timelines: &'a [Timeline<'_>],
+    changes: &'a [Change<'_>],
 ) -> Vec<Entry<'a>> {
-    let mut entries = Vec::new();
-    for timeline in timelines {
-        let changes = timeline.changes.iter();
-        entries.extend(changes.map(|change| recorded(timeline, change)));
-    }
+    let mut entries: Vec<_> = changes.iter().map(|c| recorded(c, changes)).collect();
     let finished = operations.iter().filter_map(finished);
     for details in finished.chain(clusters.iter().flat_map(canceled)) {
         match entries.iter_mut().find(|entry| entry.uid == details.uid) {
@@ -170,7 +169,15 @@ pub fn entries<'a>(
     entries
 }
 
-fn recorded<'a>(timeline: &'a Timeline<'_>, change: &'a ChangeRecord) -> Entry<'a> {
+fn recorded<'a>(current: &'a Change<'_>, all: &'a [Change<'_>]) -> Entry<'a> {
+    let change = &current.record;
+    let mut siblings = all
+        .iter()
+        .filter(|c| (c.namespace, c.cluster) == (current.namespace, current.cluster));
+    let undone = siblings.rfind(|c| {
+        change.undoes.as_ref() == Some(&c.record.name)
+            || change.reverts.as_ref() == Some(&c.record.id)
+    });
     let (type_, component) = match change.type_ {
         ChangeType::TalosUpgrade => ("Upgrade", Some(Component::Talos)),
         ChangeType::KubernetesUpgrade => ("Upgrade", Some(Component::Kubernetes)),
@@ -198,8 +205,8 @@ fn recorded<'a>(timeline: &'a Timeline<'_>, change: &'a ChangeRecord) -> Entry<'
     });
     Entry {
         machines,
-        namespace: timeline.namespace,
-        cluster: timeline.cluster,
+        namespace: current.namespace,
+        cluster: current.cluster,
         type_,
         machine: change
             .machines
@@ -219,8 +226,9 @@ fn recorded<'a>(timeline: &'a Timeline<'_>, change: &'a ChangeRecord) -> Entry<'
         to: component
             .zip(change.to.as_ref())
             .map(|(component, to)| format!("{component} {to}")),
-        state: timeline.state(change),
-        cause: timeline.cause(change),
+        state: current.state,
+        cause: current.cause(),
+        undone: undone.map(|undone| &undone.record),
         change: Some(change),
         ..Entry::default()
     }

@@ -6,12 +6,12 @@ use ichor_api::obstacle::Obstacle;
 use ichor_api::reason::Reason;
 use ichor_diagnosis::State;
 use ichor_diagnosis::age::{human, point, seconds_between};
+use ichor_diagnosis::change::{exception, title};
 use ichor_text::{abridged, count};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::tz::TimeZone;
 
 use super::report::Entry;
-use super::{exception, title};
 use crate::ui::format::Format;
 use crate::ui::table::Table;
 
@@ -86,7 +86,7 @@ pub fn lines(entries: &[Entry<'_>], zone: &TimeZone, format: &Format, wide: bool
                 })
                 .map(|start| human(seconds_between(start, end).max(0)))
                 .unwrap_or_default(),
-            details(entry, wide).join("; "),
+            details(entry, &time, wide).join("; "),
         ]);
     }
     let (mut lines, mut notes) = (Vec::new(), Vec::new());
@@ -108,7 +108,7 @@ pub fn lines(entries: &[Entry<'_>], zone: &TimeZone, format: &Format, wide: bool
     lines
 }
 
-fn details(entry: &Entry<'_>, wide: bool) -> Vec<String> {
+fn details(entry: &Entry<'_>, time: &dyn Fn(&Time) -> String, wide: bool) -> Vec<String> {
     let when = if entry.state == State::Running {
         "earlier "
     } else {
@@ -131,17 +131,18 @@ fn details(entry: &Entry<'_>, wide: bool) -> Vec<String> {
         user.filter(|user| *user != AUTOMATIC_USER)
             .map(|user| format!("requested by {user}")),
     );
-    details.extend(
-        entry
-            .change
-            .and_then(|change| Some(format!("undoes {}", change.undoes.as_ref()?))),
-    );
-    details.extend(
-        entry
-            .change
-            .iter()
-            .flat_map(|change| change.actions.clone()),
-    );
+    if let Some(change) = entry.change {
+        details.extend(match (entry.undone, &change.undoes) {
+            (Some(undone), None) => {
+                Some(format!("undoes the change of {}", time(&undone.started_at)))
+            }
+            (Some(undone), Some(_)) => Some(format!("undoes {}", title(undone))),
+            (None, name) => name.as_ref().map(|name| format!("undoes {name}")),
+        });
+        let shown = if wide { usize::MAX } else { 3 };
+        details.extend((!change.paths.is_empty()).then(|| abridged(&change.paths, shown)));
+        details.extend_from_slice(&change.actions);
+    }
     if let Some(machines) = entry
         .machines
         .as_ref()

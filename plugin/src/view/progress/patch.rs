@@ -2,6 +2,7 @@
 
 use ichor_api::config_patch::PatchState;
 use ichor_api::history::ChangeRecord;
+use ichor_diagnosis::change::title;
 use ichor_diagnosis::findings::{self, patch};
 use ichor_diagnosis::{Group, State};
 use ichor_text::{count, printable};
@@ -10,7 +11,6 @@ use super::{ROWS, bar, colour};
 use crate::client::resources::name_of;
 use crate::ui::format::Format;
 use crate::ui::table::Table;
-use crate::view::history::title;
 
 /// The frame for `change`, an edit or a deletion of a patch.
 pub fn lines(

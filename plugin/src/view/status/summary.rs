@@ -4,11 +4,11 @@ use ichor_api::history::{ChangeResult, ChangeType};
 use ichor_api::reason::Reason;
 use ichor_api::start::Start;
 use ichor_api::upgrade::Component;
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_diagnosis::age::Clock;
+use ichor_diagnosis::change::{Change, describe, exception, title};
 use ichor_diagnosis::findings::patch::awaits_schedule;
 use ichor_diagnosis::history::Pace;
-use ichor_diagnosis::operation::stopped_for;
 use ichor_diagnosis::progress::{Progress, running_version, running_versions};
 use ichor_diagnosis::{Finding, Group, State, Subject, findings};
 use ichor_rules::membership::may_be_member;
@@ -18,9 +18,8 @@ use ichor_upgrade::{Plan, Version, extensions, list_pins};
 use kube::api::ObjectMeta;
 
 use super::MATTERS;
-use crate::client::resources::name_of;
+use crate::client::resources::{is_active_rollout, name_of};
 use crate::plan::upgrade;
-use crate::view::history::{self, Timeline, describe};
 use crate::view::{backup, progress, rollout};
 
 pub(super) fn lines(
@@ -31,12 +30,11 @@ pub(super) fn lines(
 ) -> Vec<String> {
     let mut rows = Vec::new();
     if let Some(cluster) = group.cluster {
-        let patches = Some(group.patches).filter(|read| !read.is_empty());
-        let timeline = Timeline::of(group, patches, clock);
+        let changes = group.changes(clock.now);
         rows.extend([
             ("Versions", versions(group)),
-            ("Next", next(cluster, group, &timeline, clock)),
-            ("Last", last(&timeline, clock)),
+            ("Next", next(cluster, group, &changes, clock)),
+            ("Last", last(&changes, clock)),
             (
                 "Backups",
                 backup::summary(cluster, clock)
@@ -44,13 +42,11 @@ pub(super) fn lines(
             ),
         ]);
         rows.extend(list_pins(cluster, &group.machines).map(|text| ("Pins", text)));
-        let active = group.rollouts();
-        rows.extend(active.filter_map(|o| {
-            Some((
-                "Progress",
-                bar(o, group, Pace::of(&timeline.changes), clock)?,
-            ))
-        }));
+        let pace = Pace::of(changes.iter().map(|change| &change.record));
+        let bars = changes
+            .iter()
+            .filter_map(|change| bar(change, group, pace, clock));
+        rows.extend(bars.map(|bar| ("Progress", bar)));
     }
     let shown = if wide { matters.len() } else { MATTERS };
     let has_opening = matches!(
@@ -115,12 +111,7 @@ fn versions(group: &Group<'_>) -> String {
 }
 
 /// The work that is planned or unfinished, each with the time that it waits for.
-fn next(
-    cluster: &TalosCluster,
-    group: &Group<'_>,
-    timeline: &Timeline<'_>,
-    clock: Clock,
-) -> String {
+fn next(cluster: &TalosCluster, group: &Group<'_>, changes: &[Change<'_>], clock: Clock) -> String {
     let is_started = |marked: Option<&ObjectMeta>| {
         marked.is_some_and(|own| Start::of(own, cluster, clock.now).is_some())
     };
@@ -131,47 +122,45 @@ fn next(
             Err(closed) if is_scheduled => format!(", {}", upgrade::opening(&closed, clock)),
             _ => String::new(),
         };
-    let when_for = |operation: &TalosOperation| match (
-        timeline
-            .present(operation)
-            .map_or(State::Waiting, |p| p.state),
-        stopped_for(operation).unwrap_or_default(),
-    ) {
+    let when_for = |change: &Change<'_>| match (change.state, change.wait.as_ref()) {
         (State::NeedsAction, _) => ", blocked".to_owned(),
         (State::Paused, _) if !cluster.is_observed() => ", paused".to_owned(),
-        (_, reason) => when(Some(&operation.metadata), reason == Reason::WindowClosed),
-    };
-    let unfinished = || {
-        timeline
-            .changes
-            .iter()
-            .filter(|change| change.result.is_none())
-    };
-    let membership = unfinished()
-        .filter(|change| matches!(change.type_, ChangeType::Join | ChangeType::Removal));
-    let mut items: Vec<_> = membership.map(history::title).collect();
-    let open = group.operations.iter().filter(|o| {
-        !o.phase().is_over() && !o.is_being_deleted() && o.spec.etcd_snapshot.is_none()
-    });
-    let (planned, others): (Vec<&TalosOperation>, Vec<_>) =
-        open.partition(|o| o.planned_for().is_some());
-    let is_rolling_back = others.iter().any(|o| o.spec.rollback.is_some());
-    for operation in others {
-        let machines = rollout::Machines::of(operation);
-        let left = [machines.in_flight, machines.remaining].concat();
-        let mut item = history::title_of(operation, group);
-        if operation.is_rollout() && !left.is_empty() {
-            let word = operation.spec.reboot.as_ref().map_or(" on ", |_| " of ");
-            item.extend([word, &abridged(&left, 2)]);
+        (State::Waiting, Some(wait)) if wait.reason.is_wait() && !wait.is_schedule() => {
+            format!(", waiting ({})", wait.reason)
         }
-        items.push(item + &when_for(operation));
+        (_, wait) => when(
+            change.operation.map(|operation| &operation.metadata),
+            wait.is_some_and(|wait| wait.reason == Reason::WindowClosed),
+        ),
+    };
+    let (mut items, mut patches, mut planned) = (Vec::new(), Vec::new(), None);
+    let (mut is_rolling_back, mut patch_wait) = (false, None);
+    for change in changes.iter().filter(|change| change.is_open()) {
+        let mut item = title(&change.record);
+        is_rolling_back |= change.record.type_ == ChangeType::Rollback;
+        match (change.record.type_, change.operation) {
+            (ChangeType::Backup | ChangeType::Restore, _) => {}
+            (_, Some(operation)) if operation.planned_for().is_some() => planned = Some(change),
+            (_, Some(operation)) => {
+                let machines = rollout::Machines::of(operation);
+                let left = [machines.in_flight, machines.remaining].concat();
+                if operation.is_rollout() && !left.is_empty() {
+                    let word = operation.spec.reboot.as_ref().map_or(" on ", |_| " of ");
+                    item.extend([word, &abridged(&left, 2)]);
+                }
+                items.push(item + &when_for(change));
+            }
+            _ if change.record.is_patch() => {
+                patches.push(item);
+                if change.state == State::NeedsAction || patch_wait.is_none() {
+                    let is_stopped = change.wait.iter().any(|wait| wait.reason.is_obstacle());
+                    patch_wait = (is_stopped || change.state == State::NeedsAction)
+                        .then(|| when_for(change));
+                }
+            }
+            _ => items.push(item),
+        }
     }
-    let patches = unfinished()
-        .filter(|change| matches!(change.type_, ChangeType::Patch | ChangeType::PatchDeletion));
-    let is_blocked = patches
-        .clone()
-        .any(|c| timeline.state(c) == State::NeedsAction);
-    let mut patches: Vec<_> = patches.map(history::title).collect();
     let machines = || group.machines.iter().copied();
     let mut unsent = machines().filter(|m| findings::configuration(m).is_some_and(|f| f.on.moving));
     if patches.is_empty()
@@ -182,7 +171,7 @@ fn next(
     if !patches.is_empty() {
         let time = when(Some(&cluster.metadata), machines().any(awaits_schedule));
         let time = match window::check(cluster, clock.now) {
-            _ if is_blocked => ", blocked".to_owned(),
+            _ if let Some(wait) = patch_wait => wait,
             // The agent reports a closed window only after the settle time. An undo of damage passes it.
             Err(closed) if time.is_empty() && unsent.any(|m| m.damage().is_none()) => {
                 format!(", with any restarts {}", upgrade::opening(&closed, clock))
@@ -193,9 +182,9 @@ fn next(
     }
     let plan = findings::upgrade_plan(group);
     if !plan.is_up_to_date() && !is_rolling_back {
-        let time = match planned.last() {
+        let time = match planned {
             _ if cluster.upgrade_hold().is_some_and(|hold| !hold.continues) => ", held".to_owned(),
-            Some(operation) => when_for(operation),
+            Some(change) => when_for(change),
             None if !plan.blockers.is_empty() || cluster.upgrade_hold().is_some() => {
                 ", blocked".to_owned()
             }
@@ -210,10 +199,10 @@ fn next(
                 .unwrap_or("upgrade"),
             reboots.unwrap_or_default()
         ));
-    } else if let Some(operation) = planned.last().filter(|_| !is_rolling_back) {
+    } else if let Some(change) = planned.filter(|_| !is_rolling_back) {
         items.push(format!(
             "the last checks of the upgrade{}",
-            when_for(operation)
+            when_for(change)
         ));
     }
     if let more @ 1.. = items.len().saturating_sub(3) {
@@ -261,12 +250,20 @@ fn targets(cluster: &TalosCluster, group: &Group<'_>, plan: &Plan) -> Option<Str
     each.reduce(|talos, kubernetes| format!("{talos} and {kubernetes}"))
 }
 
-fn last(timeline: &Timeline<'_>, clock: Clock) -> String {
-    let changes = timeline.changes.iter().filter(|change| {
-        change.type_ != ChangeType::Backup && change.result != Some(ChangeResult::Unknown)
+fn last(changes: &[Change<'_>], clock: Clock) -> String {
+    let ended = changes.iter().filter(|Change { record, .. }| {
+        record.type_ != ChangeType::Backup && record.result != Some(ChangeResult::Unknown)
     });
-    let ended = changes.filter_map(|change| Some((change.finished_at.as_ref()?, change)));
-    let Some((end, change)) = ended.max_by_key(|(end, _)| *end) else {
+    let ended = ended.filter_map(|change| Some((change.record.finished_at.as_ref()?, change)));
+    let Some((
+        end,
+        Change {
+            record: change,
+            state,
+            ..
+        },
+    )) = ended.max_by_key(|(end, _)| *end)
+    else {
         return "no change recorded".to_owned();
     };
     let machines = match (change.done, change.total) {
@@ -274,26 +271,21 @@ fn last(timeline: &Timeline<'_>, clock: Clock) -> String {
         (done, total) if done == total => format!(" on {total} machines"),
         (done, total) => format!(" on {done} of {total} machines"),
     };
-    let damage = (timeline.state(change) == State::NeedsAction).then_some("needs action");
-    let result = damage.or(history::exception(change));
+    let damage = (*state == State::NeedsAction).then_some("needs action");
+    let result = damage.or(exception(change));
     let result = result.map(|result| format!(" ({result})"));
     format!(
         "{}{machines}{}, {}",
-        history::title(change),
+        title(change),
         result.unwrap_or_default(),
         clock.ago(end)
     )
 }
 
 /// The bar of a rollout that has begun.
-fn bar<'a>(
-    operation: &'a TalosOperation,
-    group: &Group<'a>,
-    pace: Pace,
-    clock: Clock,
-) -> Option<String> {
-    let own = Progress::whole(operation, group);
-    let state = State::of(operation, group);
+fn bar<'a>(change: &Change<'a>, group: &Group<'a>, pace: Pace, clock: Clock) -> Option<String> {
+    let operation = change.operation.filter(|o| is_active_rollout(o))?;
+    let (own, state) = (Progress::whole(operation, group), change.state);
     // In a log, the line must change only when a step ends.
     let left = (state == State::Running && !clock.absolute)
         .then(|| progress::time_left(&own, group, pace, clock));
@@ -303,7 +295,7 @@ fn bar<'a>(
         format!(
             "{}, {}{}{}",
             progress::bar(own.percent()),
-            progress::tally(&own),
+            progress::tally(&own, group),
             left.unwrap_or_default(),
             name.unwrap_or_default()
         )

@@ -19,7 +19,7 @@ pub async fn fingerprint(env: &TestEnv) -> String {
 
 pub async fn until_healthy(env: &TestEnv) {
     env.until_machine(&env.spare, "be well", |m| {
-        let ready = m.condition(READY).map(|c| c.reason.clone());
+        let ready = m.condition(READY).map(|c| c.reason);
         let done =
             ready == Some(ichor_api::reason::Reason::Healthy) && m.condition(JOINING).is_none();
         done.then_some(()).ok_or_else(|| format!("{:?}", m.status))

@@ -235,7 +235,7 @@ async fn before_upgrade(
         let (_, persistent) = talos.configurations().await.map_err(unreadable)?;
         if persistent.is_none() && talos.has_changed().await.map_err(unreadable)? {
             let message = "waiting for a configuration trial on the machine to end, because pinning the Kubernetes images would make it permanent";
-            return Err(obstacle(UpgradeReason::ConfigurationStaged, message).into());
+            return Err(obstacle(UpgradeReason::ConfigurationStaged, message));
         }
         details.pins = Some((live.configuration.clone(), text));
         return Ok(InstallFact::NeedsPins);

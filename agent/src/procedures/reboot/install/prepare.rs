@@ -113,7 +113,7 @@ impl Live {
             .is_some_and(|s| s.overwritten_configuration.is_some())
         {
             let message = "waiting for the agent to restore another client's configuration change";
-            return Err(obstacle(UpgradeReason::ConfigurationStaged, message).into());
+            return Err(obstacle(UpgradeReason::ConfigurationStaged, message));
         }
         Ok(Some(target))
     }

@@ -34,7 +34,7 @@ pub fn resolve(
         Some(UpgradeRequest::Image(image)) => image,
         Some(UpgradeRequest::Rollback) if let Some(version) = operation.return_to() => {
             let version = version.parse::<Version>().map_err(Obstacle::from)?;
-            return Ok(destination(cluster, machine, &version, operation.undoes())?);
+            return destination(cluster, machine, &version, operation.undoes());
         }
         Some(UpgradeRequest::Rollback) => machine.installation().and_then(Installation::rollback_image).ok_or_else(|| {
             let message = format!(
@@ -50,7 +50,7 @@ pub fn resolve(
         let message = format!(
             "{image} cannot be checked or verified, because its tag is not a Talos version. Create an operation with the image REPOSITORY:VERSION or REPOSITORY:VERSION@DIGEST"
         );
-        return Err(obstacle(UpgradeReason::UnknownVersion, message).into());
+        return Err(obstacle(UpgradeReason::UnknownVersion, message));
     }
     let is_running = is_stable && running_image(machine).as_deref() == Some(image);
     Ok((!is_running).then_some(target))

@@ -1,0 +1,265 @@
+//! What a change records when it begins, and what every reader makes of that record.
+
+use serde_json::{Value, json};
+
+use super::steps::{
+    assert_mentions, break_network, crash_agents, create, delete, on_workers, prints, put_secret,
+    voters, without_workers,
+};
+use super::undo::{last_upgrade, undo_last};
+use super::{Topology, World, closed_window, scenario};
+use crate::api::resources::{HISTORY, MACHINE, OPERATION, PATCH};
+use crate::api::{items, text};
+use crate::clock;
+use crate::world::Resumed::BySamePod;
+
+/// The stored records of the object `name`, oldest first.
+async fn records(world: &World, name: &str) -> Vec<Value> {
+    clock::minutes(1).await;
+    let history = world.object(HISTORY, "demo").unwrap();
+    let changes = items(&history["status"]["changes"]).iter();
+    changes.filter(|c| c["name"] == name).cloned().collect()
+}
+
+fn sysctls(values: Value) -> Value {
+    json!({"machine": {"sysctls": values}})
+}
+
+async fn edit_patch(world: &World, name: &str, patch: &Value) {
+    world.edit(PATCH, name, json!({"spec": {"patch": patch.to_string()}}));
+    world.settle().await;
+}
+
+#[test]
+fn a_quick_undo_keeps_the_cause_and_the_upgrade_is_not_complete() {
+    scenario(Topology::AllPurpose, async |world| {
+        world.faults().network_fails_with = Some("kubelet:v1.36.4");
+        world.edit_cluster(json!({"kubernetes": {"version": "v1.36.4"}}));
+        let has_loss = || {
+            let machines = world.api.list(MACHINE);
+            let mut all = machines.iter();
+            all.any(|m| m["status"]["recovery"]["losses"].is_array())
+        };
+        world.until(30, "a machine has a loss", has_loss).await;
+        let upgrade = last_upgrade(world);
+        world.types(&undo_last(world)).await;
+        world.settle().await;
+        let record = records(world, &upgrade).await.remove(0);
+        assert_eq!(record["cause"]["reason"], "NotRecovered", "{record}");
+        assert_ne!(record["result"], "Complete");
+        let story = ["kube-system/cni", "undoes Kubernetes v1.36.3 to v1.36.4"];
+        prints(world, "kubectl ichor history", 0, &story).await;
+    });
+}
+
+#[test]
+fn an_upgrade_that_a_rollback_stops_ends_as_canceled_and_needs_no_action() {
+    scenario(Topology::AllPurpose, async |world| {
+        break_network(world, Some("v1.14.2"));
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        let upgrade = world.operation_with("AwaitingDaemonSets").await;
+        let canary = &world.calls("Upgrade")[0];
+        world
+            .types(&format!("kubectl ichor rollback {canary} -w"))
+            .await;
+        let end = world.end_of(upgrade.name()).await;
+        assert_mentions(&end, &["Canceled: ", "stopped after 0 of 3 machines"]);
+        let ended = world.object(OPERATION, upgrade.name()).unwrap();
+        assert!(ended.condition("Complete").is_null());
+        world.edit_cluster(json!({"talos": {"version": "v1.14.1"}}));
+        world.settle().await;
+        prints(world, "kubectl ichor why", 0, &["Nothing is blocked"]).await;
+    });
+}
+
+#[test]
+fn a_skipped_control_plane_that_is_broken_is_not_up_to_date() {
+    without_workers(async |world| {
+        let broken = world.machine("cp-3");
+        broken.break_image(Some("kube-controller-manager:v1.36.4"));
+        world.edit_cluster(json!({"kubernetes": {"version": "v1.36.4"}}));
+        let upgrade = world.operation_with("ComponentNotReady").await;
+        world.excuse(crate::world::Invariant::AdviceSparesHealthyMachines);
+        world.types("kubectl ichor resume --skip cp-3").await;
+        world.end_of(upgrade.name()).await;
+        clock::minutes(10).await;
+        assert_eq!(world.cluster().reason("UpToDate"), "MachineSkipped");
+        let why = world.run_command("kubectl ichor why").await.stdout;
+        assert!(!why.contains("two minutes"), "{why}");
+        let undo = world.follow_advice("MachineSkipped").await;
+        assert!(undo.starts_with("kubectl ichor undo"), "{undo}");
+        world.settle().await;
+        assert_eq!(world.cluster().reason("UpToDate"), "VersionsMatch");
+    });
+}
+
+#[test]
+fn why_warns_that_a_machine_that_is_off_keeps_an_undone_release() {
+    on_workers(2, async |world| {
+        let upgrade = "kubectl ichor upgrade --talos v1.14.2 -w";
+        world.types(upgrade).await;
+        world.annotate(MACHINE, "worker-2", ichor_api::names::MAY_BE_OFF, "true");
+        clock::minutes(30).await;
+        world.cut_power("worker-2").await;
+        clock::minutes(5).await;
+        prints(world, "kubectl ichor why", 0, &["catches up"]).await;
+        world.types(&undo_last(world)).await;
+        world.settle().await;
+        prints(world, "kubectl ichor status", 0, &["has Talos v1.14.2"]).await;
+        let (_, found) = world.why().await;
+        let advice = &found[0]["advice"];
+        assert_mentions(text(&advice["text"]), &["boots Talos v1.14.2"]);
+        world.restore_power("worker-2").await;
+        world.up_to_date("Downgrade").await;
+        world.types(text(&advice["command"])).await;
+        world.settle().await;
+        prints(world, "kubectl ichor why", 0, &["Nothing is blocked"]).await;
+    });
+}
+
+#[test]
+fn observe_mode_reports_a_refused_patch_and_consent_resolves_it() {
+    on_workers(1, async |world| {
+        world.edit_cluster(json!({"mode": "Observe"}));
+        clock::minutes(1).await;
+        let link =
+            json!({"apiVersion": "v1alpha1", "kind": "LinkConfig", "name": "eth0", "mtu": 9000});
+        world.create_patch("jumbo", "worker", &link);
+        clock::minutes(3).await;
+        world.check_states().await;
+        prints(world, "kubectl ichor status", 0, &["needs action: jumbo"]).await;
+        prints(world, "kubectl ichor why", 4, &["jumbo: Refused"]).await;
+
+        world.edit(PATCH, "jumbo", json!({"spec": {"allow": ["mtu"]}}));
+        world.edit_cluster(json!({"mode": "Manage"}));
+        world.settle().await;
+        let applied = records(world, "jumbo").await.pop().unwrap();
+        assert_eq!(applied["result"], "Complete");
+        assert_eq!(applied["paths"], json!(["LinkConfig eth0"]));
+        assert!(applied["cause"].is_null(), "{applied}");
+    });
+}
+
+#[test]
+fn the_rows_of_a_patch_name_its_changed_paths_and_what_an_edit_undoes() {
+    on_workers(1, async |world| {
+        let first = sysctls(json!({"user.kept": "1", "user.edited": "1", "user.dropped": "1"}));
+        world.create_patch("tuning", "worker", &first);
+        world.settle().await;
+        crash_agents(world);
+        clock::minutes(2).await;
+        let second = sysctls(json!({"user.kept": "1", "user.edited": "2"}));
+        edit_patch(world, "tuning", &second).await;
+        edit_patch(world, "tuning", &first).await;
+        delete(world, PATCH, "tuning");
+        world.settle().await;
+        let all = records(world, "tuning").await;
+        let counts: Vec<_> = all.iter().map(|c| items(&c["paths"]).len()).collect();
+        assert_eq!(counts, [3, 2, 2, 3], "{all:?}");
+        assert!(!all[1]["paths"].to_string().contains("kept"));
+        let reverted: Vec<_> = all.iter().map(|c| &c["reverts"]).collect();
+        assert_eq!(
+            reverted,
+            [&Value::Null, &Value::Null, &all[1]["id"], &Value::Null]
+        );
+        let story = ["user.edited", "undoes the change of"];
+        prints(world, "kubectl ichor history tcp/tuning", 0, &story).await;
+        let ended = r#"type="PatchDeletion",change="deletion of patch tuning",result="Complete"}"#;
+        assert_mentions(&world.agents.scrape(), &[ended]);
+    });
+}
+
+#[test]
+fn only_a_new_value_in_a_secret_is_a_change_of_its_patch() {
+    on_workers(1, async |world| {
+        let store = async |text: String| {
+            put_secret(world, "tuning", "configuration", "patch", &text);
+            clock::minutes(10).await;
+        };
+        let value = |edited| sysctls(json!({"user.kept": "1", "user.edited": edited})).to_string();
+        let source = json!({"secretKeyRef": {"name": "tuning", "key": "patch"}});
+        let spec = json!({"target": {"role": "worker"}, "patchFrom": source});
+        world.create(PATCH, "tuning", spec);
+        clock::minutes(2).await;
+        store(value("1")).await;
+        store(value("1") + "\n# a comment").await;
+        store(value("424242")).await;
+        let all = records(world, "tuning").await;
+        let counts: Vec<_> = all.iter().map(|c| items(&c["paths"]).len()).collect();
+        assert_eq!(counts, [2, 1], "{all:?}");
+        let status = &world.object(PATCH, "tuning").unwrap()["status"];
+        assert!(!json!([all, status]).to_string().contains("424242"));
+    });
+}
+
+#[test]
+fn the_steps_of_one_upgrade_stay_together_across_a_long_wait() {
+    on_workers(1, async |world| {
+        world.edit_cluster(
+            json!({"talos": {"version": "v1.14.2"}, "kubernetes": {"version": "v1.36.4"}}),
+        );
+        world.operation_with("ComingBack").await;
+        let talos = last_upgrade(world);
+        prints(
+            world,
+            "kubectl ichor status",
+            0,
+            &["step 1 of 2, 0 of 2 machines"],
+        )
+        .await;
+        world.end_of(&talos).await;
+        world.stop_agents();
+        world.edit_cluster(json!({"rollout": closed_window()}));
+        clock::minutes(30).await;
+        world.start_agents(BySamePod);
+        world.operation_with("WindowClosed").await;
+        prints(
+            world,
+            "kubectl ichor status",
+            0,
+            &["step 2 of 2, 0 of 2 machines"],
+        )
+        .await;
+        world.check_states().await;
+    });
+}
+
+#[test]
+fn a_hold_after_a_power_cut_claims_no_restore() {
+    without_workers(async |world| {
+        world.edit_cluster(json!({"rollout": closed_window(), "talos": {"version": "v1.14.2"}}));
+        world.operation_with("WindowClosed").await;
+        clock::minutes(2).await;
+        world.stop_agents();
+        for name in voters(world) {
+            world.machine(&name).power_cycle().await;
+        }
+        clock::minutes(30).await;
+        world.start_agents(BySamePod);
+        clock::minutes(3).await;
+        world.check_states().await;
+        for view in ["status", "why", "history", "plan upgrade"] {
+            let shown = world.run_command(&format!("kubectl ichor {view}")).await;
+            let shown = shown.text();
+            assert!(shown.contains("ebooted"), "{shown}");
+            for claim in ["Restored", "was restored", "been restored", "possible etcd"] {
+                assert!(!shown.contains(claim), "{shown}");
+            }
+        }
+        world.follow_choice("AllControlPlanesRebooted", 2).await;
+    });
+}
+
+#[test]
+fn the_preview_of_an_undo_keeps_warnings_that_contain_the_name_of_the_upgrade() {
+    on_workers(2, async |world| {
+        let spec = json!({"clusterRef": {"name": "demo"}, "upgrade": {"talos": "v1.14.2"}});
+        world.edit_cluster(json!({"rollout": {"delay": "2h"}}));
+        create(world, OPERATION, "drain", json!({}), spec);
+        world.operation_with("Delay").await;
+        let upgraded = &world.calls("Upgrade")[0];
+        super::steps::protect(world, upgraded).await;
+        let preview = "kubectl ichor undo drain --dry-run";
+        prints(world, preview, 0, &["is blocked", "drain"]).await;
+    });
+}
