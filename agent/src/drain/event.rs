@@ -29,7 +29,7 @@ pub fn blocked_note(node: &str, status: &DrainStatus) -> String {
     let mut shown = 0;
     for pod in &status.pods {
         let cause = pod.budget.as_ref().map_or_else(
-            || pod.reason.clone(),
+            || pod.reason.to_string(),
             |b| {
                 format!(
                     "blocked by PodDisruptionBudget {} ({} allowed; {} healthy, {} required)",

@@ -2,10 +2,11 @@
 
 use ichor_api::common::{DrainOptions, MESSAGE, one_line};
 use ichor_api::machine::DrainPodStatus;
+use ichor_api::reason::Reason;
 use ichor_k8s::{DirectReader, kubevirt};
 use ichor_rules::drain::{
-    Disposition, DrainContext, DrainPolicy, Forecast, NOT_MIGRATABLE, Operator, blocked_by,
-    classify, explain_for, forecast, is_agent_pod, is_ready, outlasts_cordon, pod_name,
+    Disposition, DrainContext, DrainPolicy, Forecast, Operator, blocked_by, classify, explain_for,
+    forecast, is_agent_pod, is_ready, outlasts_cordon, pod_name,
 };
 use ichor_text::printable;
 use k8s_openapi::api::core::v1::Pod;
@@ -51,9 +52,11 @@ pub async fn lasting_blocker(
         ) {
             // A pod that runs to completion leaves by itself, and the cordon keeps the next one away.
             (Disposition::Refuse(why), _) if restarts.is_none_or(|policy| policy == "Always") => {
-                (why.as_str(), None, why.explain().to_owned())
+                (why.into(), None, why.explain().to_owned())
             }
-            (Disposition::Evict, _) if let Some(cause) = immovable => (NOT_MIGRATABLE, None, cause),
+            (Disposition::Evict, _) if let Some(cause) = immovable => {
+                (Reason::NotMigratable, None, cause)
+            }
             (Disposition::Evict, Forecast::Blocked(budget)) if is_ready(pod) || !only_ready => {
                 let api = Api::namespaced(client.clone(), &namespace);
                 // One pod that could release this one is enough.
@@ -77,7 +80,7 @@ pub async fn lasting_blocker(
                     continue;
                 }
                 (
-                    "Budget",
+                    Reason::Budget,
                     Some(blocked_by(budget)),
                     format!("blocked by {}", explain_for(pod, budget)),
                 )
@@ -89,7 +92,7 @@ pub async fn lasting_blocker(
             namespace,
             name: pod.name_any(),
             since: None,
-            reason: reason.to_owned(),
+            reason,
             budget,
         }));
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
+use ichor_api::reason::Reason;
 use ichor_lock::HeldLock;
 use ichor_rules::drain::{
     Disposition, DrainContext, DrainPolicy, blocked_by, budgets_of, classify, cordoned_at,
@@ -107,7 +108,7 @@ impl<'p> Scene<'p> {
             .previous
             .iter()
             .flat_map(|s| &s.pods)
-            .filter(|p| matches!(p.reason.as_str(), "Error" | "Throttled" | "Denied"))
+            .filter(|p| matches!(p.reason, Reason::Error | Reason::Throttled | Reason::Denied))
             .map(|p| (p.namespace.as_str(), p.name.as_str()))
             .collect();
         let mut pods: Vec<_> = self
@@ -267,8 +268,9 @@ pub(super) async fn run(
             .all(|(pod, _)| is_late(pod, &status, cordoned_at));
     // Pods that wait behind failing evictions are no progress either.
     let has_failure = sent.values().any(Sent::is_failure);
-    let moves =
-        |l: &Left<'_>| l.moves && l.reason != "Agent" && !(has_failure && l.reason == "Waiting");
+    let moves = |l: &Left<'_>| {
+        l.moves && l.reason != Reason::Agent && !(has_failure && l.reason == Reason::Waiting)
+    };
     let mut outcome = if left.is_empty() {
         DrainOutcome::Drained
     } else if is_cleared {

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::machine::{BudgetStatus, DrainPodStatus, DrainStatus};
 use ichor_api::migration::RULES_VERSION;
+use ichor_api::reason::Reason;
 use ichor_rules::drain::{
     Operator, RefuseReason, blocked_by, budgets_of, controller, explain_for, has_returned, pod_name,
 };
@@ -37,7 +38,7 @@ const SKEW: SignedDuration = SignedDuration::from_secs(10);
 pub(super) struct Left<'p> {
     pub(super) pod: &'p Pod,
     /// The value of `status.drain.pods[].reason`.
-    pub(super) reason: &'static str,
+    pub(super) reason: Reason,
     /// Whether the pod will leave, or be retried, without intervention.
     pub(super) moves: bool,
     budget: Option<BudgetStatus>,
@@ -46,7 +47,7 @@ pub(super) struct Left<'p> {
 }
 
 impl<'p> Left<'p> {
-    fn new(pod: &'p Pod, reason: &'static str, why: impl Into<String>) -> Self {
+    fn new(pod: &'p Pod, reason: Reason, why: impl Into<String>) -> Self {
         Self {
             pod,
             reason,
@@ -63,14 +64,14 @@ impl<'p> Left<'p> {
 
     /// A pod that stops the drain.
     pub(super) fn refused(pod: &'p Pod, reason: RefuseReason) -> Self {
-        Self::new(pod, reason.as_str(), reason.explain())
+        Self::new(pod, reason.into(), reason.explain())
     }
 
     /// A pod that is not evicted because another pod stops the drain.
     pub(super) fn held_back(pod: &'p Pod) -> Self {
         Self::new(
             pod,
-            "Waiting",
+            Reason::Waiting,
             "not evicted yet, because another pod blocks the drain",
         )
     }
@@ -79,7 +80,7 @@ impl<'p> Left<'p> {
     pub(super) fn agent(pod: &'p Pod) -> Self {
         Self::new(
             pod,
-            "Agent",
+            Reason::Agent,
             "Ichor agent pod, deleted last after a replica on another Node takes over",
         )
         .set_progressing()
@@ -98,7 +99,7 @@ impl<'p> Left<'p> {
         let left = if !finalizers.is_empty() {
             Self::new(
                 pod,
-                "Finalizer",
+                Reason::Finalizer,
                 format!(
                     "terminating, but waiting for its finalizers ({}). Check the controllers that own them",
                     finalizers.join(", ")
@@ -107,16 +108,16 @@ impl<'p> Left<'p> {
         } else if overdue {
             Self::new(
                 pod,
-                "Terminating",
+                Reason::Terminating,
                 format!(
                     "still terminating after its grace period ended at {ends}. Check the kubelet on this Node"
                 ),
             )
         } else {
             let reason = if grace > LONG_GRACE {
-                "GracePeriod"
+                Reason::GracePeriod
             } else {
-                "Terminating"
+                Reason::Terminating
             };
             Self::new(
                 pod,
@@ -140,11 +141,11 @@ impl<'p> Left<'p> {
     ) -> Self {
         let answer = match sent {
             None | Some(Sent::NotYet | Sent::Answered(Answer::Admitted | Answer::Gone)) => {
-                return Self::new(pod, "Waiting", "queued for eviction").set_progressing();
+                return Self::new(pod, Reason::Waiting, "queued for eviction").set_progressing();
             }
             Some(Sent::LastReplica) => {
                 let why = "the last Ready pod of its ReplicaSet, kept for up to a minute until a replacement is Ready";
-                return Self::new(pod, "LastReplica", why).set_progressing();
+                return Self::new(pod, Reason::LastReplica, why).set_progressing();
             }
             Some(Sent::SeveralBudgets(names)) => return Self::several_budgets(pod, names),
             Some(Sent::SameBudget(text)) => return Self::budget(pod, text, budgets, request),
@@ -152,7 +153,7 @@ impl<'p> Left<'p> {
         };
         match answer {
             Answer::Admitted | Answer::Gone => {
-                Self::new(pod, "Waiting", "queued for eviction").set_progressing()
+                Self::new(pod, Reason::Waiting, "queued for eviction").set_progressing()
             }
             Answer::Budget { text, .. } => Self::budget(pod, text, budgets, request),
             Answer::SeveralBudgets => {
@@ -164,7 +165,7 @@ impl<'p> Left<'p> {
             }
             Answer::Throttled(text) => Self::new(
                 pod,
-                "Throttled",
+                Reason::Throttled,
                 format!("the API server throttled the eviction, which will be retried: {text}"),
             ),
             Answer::Denied(text) => Self {
@@ -172,16 +173,18 @@ impl<'p> Left<'p> {
                     && request.elapsed < request.limits.operator_wait,
                 ..Self::new(
                     pod,
-                    "Denied",
+                    Reason::Denied,
                     format!("the eviction was denied, and will be retried: {text}"),
                 )
             },
             Answer::NamespaceTerminating => Self::new(
                 pod,
-                "NamespaceTerminating",
+                Reason::NamespaceTerminating,
                 "waiting for Kubernetes to delete the pod, because its namespace is terminating",
             ),
-            Answer::Failed(text) => Self::new(pod, "Error", format!("eviction failed: {text}")),
+            Answer::Failed(text) => {
+                Self::new(pod, Reason::Error, format!("eviction failed: {text}"))
+            }
         }
     }
 
@@ -190,7 +193,7 @@ impl<'p> Left<'p> {
         let names: Vec<_> = names.iter().map(|n| format!("{namespace}/{n}")).collect();
         Self::new(
             pod,
-            "SeveralBudgets",
+            Reason::SeveralBudgets,
             format!(
                 "cannot be evicted while more than one PodDisruptionBudget ({}) selects the pod. Delete or narrow all but one",
                 names.join(", ")
@@ -208,7 +211,7 @@ impl<'p> Left<'p> {
         let Some(budget) = covering.first() else {
             return Self::new(
                 pod,
-                "Budget",
+                Reason::Budget,
                 format!("blocked by a PodDisruptionBudget: {text}"),
             );
         };
@@ -231,7 +234,7 @@ impl<'p> Left<'p> {
             budget: Some(numbers),
             moves: (is_rook || Operator::of(pod).is_some())
                 && request.elapsed < request.limits.operator_wait,
-            ..Self::new(pod, "Budget", why)
+            ..Self::new(pod, Reason::Budget, why)
         }
     }
 }
@@ -270,7 +273,7 @@ pub(super) fn status(request: &DrainRequest<'_>, before: usize, left: &[Left<'_>
                         .cloned()
                         .unwrap_or_else(|| first_seen(l.pod, &started_at)),
                 ),
-                reason: l.reason.to_owned(),
+                reason: l.reason,
                 budget: l.budget.clone(),
                 message: format!("{namespace}/{name}: {}", l.why),
                 namespace,

@@ -1,6 +1,7 @@
 //! Checks whether the pod that made a drain time out would still block it.
 
 use ichor_api::machine::DrainPodStatus;
+use ichor_api::reason::Reason;
 use ichor_rules::drain::is_relaxed;
 use kube::{Client, ResourceExt as _};
 
@@ -26,8 +27,8 @@ pub async fn is_released(
     let Some(before) = &blocker.budget else {
         // A webhook that denies an eviction can depend on the cordon, like a PodDisruptionBudget.
         let has_failed = matches!(
-            blocker.reason.as_str(),
-            "Error" | "Throttled" | "SeveralBudgets"
+            blocker.reason,
+            Reason::Error | Reason::Throttled | Reason::SeveralBudgets
         );
         return Ok(has_failed && dry_run(client, pod, limit).await == Answer::Admitted);
     };

@@ -134,7 +134,7 @@ async fn is_completed(ctx: &Context, operation: &Operation) -> bool {
         && matches!(
             ctx.reader.get::<TalosOperation>(namespace, name).await,
             Ok(Some(found)) if found.metadata.uid.as_ref() == Some(&operation.uid)
-                && found.phase() == Complete
+                && matches!(found.phase(), Complete | ichor_api::operation::OperationPhase::Canceled)
                 && found.entries().iter().all(is_known)
         )
 }

@@ -252,7 +252,8 @@ impl<'c> Runner<'c> {
                 return Ok(outcome);
             }
             let canceled = cancel::record(ctx, &operation, cluster.as_ref()).await?;
-            let canceled = canceled.or_else(|| skips::early_end(&operation, cluster.as_ref()?));
+            let canceled =
+                canceled.or_else(|| skips::early_end(ctx, &operation, cluster.as_ref()?));
             write(&ctx.client, &operation, |status| {
                 progress::finish(status, &operation, canceled);
             })

@@ -13,6 +13,7 @@ use ichor_text::count;
 use super::{progress, supersede};
 use crate::engine::rollout::{Progress, Subject};
 use crate::procedures::reboot::has_work;
+use crate::runtime::context::Context;
 use crate::runtime::time::deadline;
 use ichor_api::conditions::READY;
 use ichor_api::reason::Reason;
@@ -63,11 +64,21 @@ pub fn skip(subject: Subject<'_>) -> Option<String> {
 }
 
 /// Why the rollout has left out its remaining machines, if a hold or an edit has stopped the rollout.
-pub fn early_end(operation: &TalosOperation, cluster: &TalosCluster) -> Option<String> {
-    let entries = operation.entries();
-    let mut left_out = entries
-        .iter()
-        .filter(|m| m.skipped && !operation.skips(&m.name));
+pub fn early_end(
+    ctx: &Context,
+    operation: &TalosOperation,
+    cluster: &TalosCluster,
+) -> Option<String> {
+    let (entries, mut machines) = (operation.entries(), ctx.watched_in(cluster));
+    machines.retain(|m| !is_off(m) && !m.is_being_deleted());
+    // A failure still needs action.
+    let has_failed = entries.iter().any(|entry| entry.phase == Failed);
+    let mut left_out = entries.iter().filter(|entry| {
+        let is_due = machines
+            .iter()
+            .any(|m| m.metadata.name.as_ref() == Some(&entry.name));
+        entry.skipped && is_due && !has_failed && !operation.skips(&entry.name)
+    });
     let cause = left_out.find_map(|entry| {
         let superseded = is_superseded(operation, cluster).then_some(SUPERSEDED);
         superseded.or(supersede::skip(operation, cluster, entry))

@@ -445,7 +445,8 @@ pub struct DrainPodStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
     /// Why the pod remains, such as `Budget` (a PodDisruptionBudget), `LastReplica`, `NotMigratable`, `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
-    pub reason: String,
+    #[schemars(with = "String")]
+    pub reason: crate::reason::Reason,
     /// The PodDisruptionBudget that blocks the pod's eviction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget: Option<BudgetStatus>,

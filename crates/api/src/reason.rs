@@ -139,6 +139,10 @@ table! {
     Fine =>
         ComponentUnhealthy HealthUnknown NameServersFailed TimeServersFailed PodNetworkFailed
         ClusterDNSFailed VolumeFailed;
+    // These explain why a pod remains during a drain, whose result the work reports.
+    Fine =>
+        Agent Budget Denied EmptyDir Error Finalizer GracePeriod LastReplica NamespaceTerminating
+        NotMigratable SeveralBudgets Terminating Throttled Unmanaged;
     // These summarize other work, whose steps have bounds.
     Fine =>
         Upgrading TearingDown Teardown;

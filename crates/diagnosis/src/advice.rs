@@ -23,6 +23,7 @@ use std::cell::OnceCell;
 use ichor_api::conditions::{BlockedReason, MachineReadyReason, ObservingReason};
 use ichor_api::history::TalosHistoryStatus;
 use ichor_api::operation::OperationPhase;
+use ichor_api::reason::Reason;
 use ichor_api::restore::HeldWork;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
 use ichor_rules::availability::is_off;
@@ -164,11 +165,13 @@ impl Advice {
                 else {
                     return self;
                 };
-                let condition = match pod.reason.as_str() {
-                    "Budget" => {
+                let condition = match pod.reason {
+                    Reason::Budget => {
                         " or its PodDisruptionBudget requires fewer pods, but not when more pods become healthy"
                     }
-                    "Error" | "Throttled" | "SeveralBudgets" => " or its eviction no longer fails",
+                    Reason::Error | Reason::Throttled | Reason::SeveralBudgets => {
+                        " or its eviction no longer fails"
+                    }
                     _ => "",
                 };
                 let has_windows = group
@@ -356,7 +359,7 @@ fn is_unreachable(machine: &TalosMachine) -> bool {
 }
 
 fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
-    use ichor_api::reason::Reason::{EtcdUnreachable, NodeUnreachable, QuorumLost};
+    use Reason::{EtcdUnreachable, NodeUnreachable, QuorumLost};
     let (group, reason) = (advisor.group, matter.on.reason);
     let is_silent = matches!(reason, EtcdUnreachable | NodeUnreachable | QuorumLost);
     if let Some(advice) = advisor.wait(matter) {

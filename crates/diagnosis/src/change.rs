@@ -1,14 +1,18 @@
 //! The changes of a cluster, as every command and the metrics see them.
 
-use ichor_api::TalosOperation;
+use ichor_api::config_patch::PatchState;
 use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
 use ichor_api::obstacle::Obstacle;
 use ichor_api::reason::Reason;
+use ichor_api::{TalosMachine, TalosOperation};
+use ichor_rules::availability::is_off;
 use k8s_openapi::jiff::Timestamp;
 use kube::Resource;
 
+use crate::findings::patch;
 use crate::history::{PatchSummary, update};
 use crate::objects::name_of;
+use crate::operation::single_machine;
 use crate::{Finding, Group, State};
 
 /// A recorded change and its present state.
@@ -62,6 +66,28 @@ impl Change<'_> {
     /// Why the change is stopped now, or else the problem that the change had.
     pub fn cause(&self) -> Option<&Obstacle> {
         self.wait.as_ref().or(self.record.cause.as_ref())
+    }
+
+    /// Whether this is the change of a patch that a running machine of `group` has yet to receive.
+    pub fn is_unsent(&self, group: &Group<'_>) -> bool {
+        let mut running = group.machines.clone();
+        running.retain(|machine| !is_off(machine));
+        self.record.is_patch()
+            && patch::pending(group.patches, &running).contains(&*self.record.name)
+    }
+
+    /// Whether the unfinished change includes `machine`.
+    pub fn concerns(&self, machine: &TalosMachine, group: &Group<'_>) -> bool {
+        let (name, subject) = (name_of(&machine.metadata), self.record.name.as_str());
+        match self.operation {
+            Some(o) => o.entry(name).is_some() || single_machine(o) == Some(name),
+            None if self.record.is_patch() => {
+                let mut targets = group.patch(subject).into_iter().flat_map(patch::machines);
+                targets.any(|target| target.name == name && target.state != PatchState::Applied)
+                    || patch::pending(group.patches, &[machine]).contains(subject)
+            }
+            None => subject == name,
+        }
     }
 
     /// The argument that selects the change in a command.

@@ -74,6 +74,8 @@ pub struct Finding<'a> {
     pub on: Activity,
     /// The subject that the activity affects.
     pub subject: Subject<'a>,
+    /// The message without its introduction, if the message has one.
+    pub detail: Option<String>,
 }
 
 impl<'a> Subject<'a> {
@@ -98,7 +100,11 @@ impl<'a> Subject<'a> {
             since: None,
             message: message.into(),
         };
-        Finding { on, subject: self }
+        Finding {
+            on,
+            subject: self,
+            detail: None,
+        }
     }
 
     /// The finding that `condition` reports.
@@ -112,6 +118,19 @@ impl Finding<'_> {
     pub(crate) fn since<'t>(mut self, at: impl Into<Option<&'t Time>>) -> Self {
         self.on.since = at.into().cloned();
         self
+    }
+
+    /// Begins the message with its context, such as the type of the operation.
+    pub(crate) fn introduced(mut self, context: &str) -> Self {
+        let message = format!("{context}: {}", self.on.message);
+        self.detail = Some(std::mem::replace(&mut self.on.message, message));
+        self
+    }
+
+    /// The [cause](Self::cause), for a line that already names the change and the machine.
+    pub fn bare_cause(&self) -> String {
+        let detail = self.detail.as_deref();
+        detail.map_or_else(|| self.cause(), |detail| printable(detail).into_owned())
     }
 
     pub(crate) fn moving(mut self, moving: bool) -> Self {

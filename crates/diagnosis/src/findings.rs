@@ -80,7 +80,9 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
             && machine.spec.approved
             && !machine.is(READY)
         {
-            found.push(machine::with_undone_release(trouble, machine, group));
+            // A blocked join says why the machine is still in maintenance mode.
+            let blocked = join(machine).filter(|_| trouble.on.reason == Reason::Maintenance);
+            found.push(blocked.unwrap_or(machine::with_undone_release(trouble, machine, group)));
             found.extend(machine::refused_repair(machine));
         } else {
             found.extend(control_plane(machine).or_else(|| join(machine)));

@@ -87,7 +87,7 @@ fn overall<'a>(operation: &'a TalosOperation, name: &str) -> Finding<'a> {
     let (action, phase) = (action(operation), operation.phase());
     let subject = Subject::Operation(operation);
     let report =
-        |reason: Reason, text: &str| subject.finding(name, reason, format!("{action}: {text}"));
+        |reason: Reason, text: &str| subject.finding(name, reason, text).introduced(&action);
     match (&operation.status, progressing(operation)) {
         (Some(status), _) if phase == OperationPhase::Failed => {
             report(Reason::Failed, &status.message).since(&status.finished_at)
@@ -143,9 +143,9 @@ fn on_machine<'a>(operation: &'a TalosOperation, name: &str) -> Option<Finding<'
         return (machine == name).then(|| overall(operation, name));
     }
     let entry = operation.entry(name).filter(|entry| stands_out(entry))?;
-    let message = format!("{}: {}", action(operation), entry.message);
     let finding = Subject::Operation(operation)
-        .finding(name, entry.reason, message)
+        .finding(name, entry.reason, &entry.message)
+        .introduced(&action(operation))
         .since(entry.blocked_since.as_ref().or(entry.started_at.as_ref()));
     Some(finding.moving(entry.phase == OperationPhase::Running && !entry.reason.is_wait()))
 }

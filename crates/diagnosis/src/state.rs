@@ -5,7 +5,6 @@ use std::time::Duration;
 use ichor_api::reason::{Class, Reason};
 use serde::Serialize;
 
-use crate::operation::action;
 use crate::{Finding, Group, Subject};
 
 /// The state of a change. The state that matters most sorts first.
@@ -61,18 +60,5 @@ impl Finding<'_> {
             _ if runs || (self.on.moving && !reason.is_queued()) => State::Running,
             _ => State::Waiting,
         }
-    }
-
-    /// The [cause](Self::cause), for a line that already names the change and the machine.
-    pub fn bare_cause(&self) -> String {
-        let prefix = match self.subject {
-            Subject::Operation(operation) => format!("{}: ", action(operation)),
-            Subject::Damaged(_) => {
-                format!("{} has not recovered from its last change: ", self.on.name)
-            }
-            _ => String::new(),
-        };
-        let cause = self.cause();
-        cause.strip_prefix(&prefix).unwrap_or(&cause).to_owned()
     }
 }

@@ -66,6 +66,10 @@ impl Change {
                 Kind::Talos(_) | Kind::Rollback => (primaries, leader == Some(name_of(machine))),
                 Kind::Patch | Kind::Reboot | Kind::PendingReboot => (primaries, false),
             };
+            // Every other control plane would wait for the failing component.
+            if matches!(self.kind, Kind::Kubernetes(_)) {
+                rank.is_no_canary &= machine.unready_control_plane().is_none();
+            }
             if self.automatic && self.kind == Kind::PendingReboot {
                 rank.is_no_canary = !staged(machine).any(|own| !own.is_open());
             }

@@ -12,11 +12,12 @@ pub use budget::{
     Forecast, blocked_by, budgets_of, explain, explain_for, forecast, ignores_budgets, is_ready,
     is_relaxed, is_rook,
 };
-pub use cordon::{NOT_MIGRATABLE, Operator, cordoned_at, has_returned, outlasts_cordon};
+pub use cordon::{Operator, cordoned_at, has_returned, outlasts_cordon};
 pub use selector::{LabelQuery, SelectorError, check_label};
 
 use ichor_api::common::{DrainOptions, EmptyDirPolicy, UnmanagedPolicy};
 use ichor_api::names;
+use ichor_api::reason::Reason;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use std::time::Duration;
@@ -101,15 +102,16 @@ pub enum RefuseReason {
     Unmanaged,
 }
 
-impl RefuseReason {
-    /// The value of `status.drain.pods[].reason`.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::EmptyDir => "EmptyDir",
-            Self::Unmanaged => "Unmanaged",
+impl From<RefuseReason> for Reason {
+    fn from(reason: RefuseReason) -> Self {
+        match reason {
+            RefuseReason::EmptyDir => Self::EmptyDir,
+            RefuseReason::Unmanaged => Self::Unmanaged,
         }
     }
+}
 
+impl RefuseReason {
     /// The cause and remedy, worded to follow the pod's name.
     pub fn explain(self) -> &'static str {
         match self {

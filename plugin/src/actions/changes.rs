@@ -1,12 +1,9 @@
 //! The list of unfinished changes, from which `start`, `pause`, `resume` and `cancel` select.
 
-use ichor_api::TalosMachine;
-use ichor_api::config_patch::PatchState;
 use ichor_api::history::ChangeType;
 use ichor_api::reason::Reason;
 use ichor_diagnosis::change::{Change, title};
 use ichor_diagnosis::findings::patch;
-use ichor_diagnosis::operation::single_machine;
 use ichor_diagnosis::{Group, advice};
 use ichor_text::printable;
 use ichor_text::shell::Command;
@@ -33,14 +30,6 @@ pub async fn read(session: &Session) -> Result<Objects, Error> {
         | Err(error) => Err(error),
         read => read,
     }
-}
-
-/// Whether a machine of `group` has yet to receive the change of a patch.
-pub fn is_unsent(change: &Change<'_>, group: &Group<'_>) -> bool {
-    let mut running = group.machines.clone();
-    running.retain(|m| !ichor_rules::availability::is_off(m));
-    change.record.is_patch()
-        && patch::pending(group.patches, &running).contains(&*change.record.name)
 }
 
 /// What a command's argument refers to.
@@ -86,14 +75,15 @@ impl Filter {
             let reboot = all.iter().find(|c| reboots(c)).cloned();
             all.retain(|change| self.includes(change, &group));
             for change in all {
-                let is_sent = change.record.is_patch() && !is_unsent(&change, &group);
+                let is_sent = change.record.is_patch() && !change.is_unsent(&group);
                 let is_named = matches!(self, Self::Patch(_));
-                let is_refused = change.wait.iter().any(|w| w.reason == Reason::Refused);
-                selected.extend(match &reboot {
-                    Some(reboot) if is_sent && change.is_open() && !is_refused => {
-                        is_named.then(|| reboot.clone())
-                    }
-                    _ => (is_named || !is_sent || !is_refused).then_some(change),
+                let patch = group.patch(&change.record.name).filter(|_| is_sent);
+                let ready = patch.and_then(patch::readiness).map(|ready| ready.reason);
+                selected.extend(match (ready, &reboot) {
+                    (Some(Reason::RebootPending), Some(reboot)) => is_named.then(|| reboot.clone()),
+                    // No machine is going to receive a refused patch.
+                    (Some(reason), _) if reason.is_obstacle() => is_named.then_some(change),
+                    _ => Some(change),
                 });
             }
         }
@@ -116,7 +106,7 @@ impl Filter {
             Self::Object(Found::Operation(named)) => change
                 .operation
                 .is_some_and(|o| o.metadata.name == named.metadata.name),
-            Self::Object(Found::Machine(named)) => concerns(change, named, group),
+            Self::Object(Found::Machine(named)) => change.concerns(named, group),
         }
     }
 
@@ -152,20 +142,6 @@ impl Filter {
             Self::Patch(_) => Error::usage(format!("{what}. {next}")),
             _ => Error::failed(what).note(next),
         }
-    }
-}
-
-/// Whether the unfinished `change` includes `machine`.
-pub fn concerns(change: &Change<'_>, machine: &TalosMachine, group: &Group<'_>) -> bool {
-    let (name, subject) = (name_of(&machine.metadata), change.record.name.as_str());
-    match change.operation {
-        Some(o) => o.entry(name).is_some() || single_machine(o) == Some(name),
-        None if change.record.is_patch() => {
-            let mut targets = group.patch(subject).into_iter().flat_map(patch::machines);
-            targets.any(|target| target.name == name && target.state != PatchState::Applied)
-                || patch::pending(group.patches, &[machine]).contains(subject)
-        }
-        None => subject == name,
     }
 }
 

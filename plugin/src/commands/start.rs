@@ -148,7 +148,7 @@ async fn find<'a>(
 ) -> Result<Change<'a>, Error> {
     let applies = |change: &Change<'_>| match change.operation {
         Some(o) => is_active_rollout(o) && (o.is_automatic() || args.ignore_checks),
-        None => changes::is_unsent(change, &objects.cluster(Some(change.cluster))),
+        None => change.is_unsent(&objects.cluster(Some(change.cluster))),
     };
     let mut all = Vec::new();
     // Here a patch takes precedence over another object with its name.

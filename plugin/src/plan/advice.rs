@@ -86,6 +86,7 @@ async fn advise(
         && let Some(pod) = blocking_pod(matter)
         && let Some(budget) = lifted(session, pod).await
     {
+        matter.detail = None;
         matter.on.message = format!(
             "the drain has paused, but PodDisruptionBudget {budget} now allows an eviction"
         );

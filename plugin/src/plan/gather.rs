@@ -6,6 +6,7 @@ use futures::future::join_all;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::{BudgetStatus, DrainPodStatus};
 use ichor_api::operation::NodeAction;
+use ichor_api::reason::Reason;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_diagnosis::advice::{self, Advice};
 use ichor_diagnosis::{Group, findings};
@@ -17,7 +18,7 @@ use ichor_rules::Rule;
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count};
 use ichor_rules::drain::workloads::outline;
-use ichor_rules::drain::{DrainPolicy, NOT_MIGRATABLE, Operator, budgets_of, controller, pod_name};
+use ichor_rules::drain::{DrainPolicy, Operator, budgets_of, controller, pod_name};
 use ichor_rules::nodes::foreign_worker;
 use ichor_rules::peers::{Concern, is_peer};
 use ichor_storage as local_data;
@@ -315,7 +316,7 @@ fn blocked_pod(plan: &Plan) -> Option<&PlanPod> {
     plan.pods.iter().find(|pod| {
         pod.blocked_by
             .as_ref()
-            .is_some_and(|by| pod.action == "Evict" || by == NOT_MIGRATABLE)
+            .is_some_and(|by| pod.action == "Evict" || Reason::named(by) == Reason::NotMigratable)
     })
 }
 
@@ -332,8 +333,9 @@ async fn unblock(session: &Session, pod: &PlanPod, format: &Format) -> Advice {
         name: pod.name.clone(),
         reason: pod
             .blocked_by
-            .clone()
+            .as_deref()
             .filter(|_| pod.action != "Evict")
+            .map(Reason::named)
             .unwrap_or_default(),
         budget: pod
             .blocked_by

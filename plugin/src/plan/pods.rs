@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use ichor_api::common::DrainOptions;
+use ichor_api::reason::Reason;
 use ichor_rules::Check;
 use ichor_rules::Rule;
 use ichor_rules::Verdict;
 use ichor_rules::drain::{
-    Disposition, DrainContext, DrainPolicy, Forecast, NOT_MIGRATABLE, Operator, blocked_by,
-    budgets_of, classify, controller, explain_for, forecast, is_agent_pod, is_ready, pod_name,
+    Disposition, DrainContext, DrainPolicy, Forecast, Operator, blocked_by, budgets_of, classify,
+    controller, explain_for, forecast, is_agent_pod, is_ready, pod_name,
 };
 use ichor_storage::{User, host_paths, top_directory};
 use ichor_text as text;
@@ -144,13 +145,17 @@ fn judge_pod(
         Disposition::Terminating => ("Wait", None, "already terminating".to_owned()),
         Disposition::Refuse(why) => (
             "Refuse",
-            Some(why.as_str().to_owned()),
+            Some(Reason::from(why).to_string()),
             why.explain().to_owned(),
         ),
         Disposition::Evict
             if let Some(cause) = seen.immovable.get(&pod_name(pod)).filter(|_| !seen.is_dead) =>
         {
-            ("Refuse", Some(NOT_MIGRATABLE.to_owned()), cause.clone())
+            (
+                "Refuse",
+                Some(Reason::NotMigratable.to_string()),
+                cause.clone(),
+            )
         }
         Disposition::Evict => {
             let (blocked, mut detail) = eviction(pod, budgets, &seen.tried);

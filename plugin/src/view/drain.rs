@@ -27,7 +27,7 @@ pub fn totals(drain: &DrainStatus) -> String {
 fn urgency(pod: &DrainPodStatus) -> u8 {
     if pod.budget.is_some() {
         0
-    } else if pod.reason == "Terminating" {
+    } else if pod.reason == Reason::Terminating {
         2
     } else {
         1
@@ -90,7 +90,7 @@ fn for_removal(machine: &TalosMachine, format: &Format) -> Vec<String> {
         table.row([
             pod.namespace.clone(),
             pod.name.clone(),
-            pod.reason.clone(),
+            pod.reason.to_string(),
             pod.budget
                 .as_ref()
                 .map(ichor_diagnosis::describe_budget)

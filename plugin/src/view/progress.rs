@@ -104,15 +104,11 @@ impl Display {
                 left.unwrap_or_default()
             ));
         }
-        let is_in_row = |message: &String| {
-            let mut entries = operation.entries().iter();
-            entries.any(|own| {
-                own.phase != OperationPhase::Complete
-                    && !own.message.is_empty()
-                    && message.ends_with(&*printable(&own.message))
-            })
-        };
-        lines.extend(message.filter(|message| !is_in_row(message)));
+        let is_in_row = operation.entries().iter().any(|entry| {
+            entry.phase != OperationPhase::Complete
+                && Some(entry.reason) == super::operation::reason(operation)
+        });
+        lines.extend(message.filter(|_| !is_in_row));
         let table = table(progress, self.has_all_rows, format.clock);
         if !table.is_empty() {
             lines.push(String::new());

@@ -374,7 +374,7 @@ fn a_log_gets_no_filler_between_the_machines_of_a_rollout() {
     let (cluster, machines) = (cluster(&names), names.map(control_plane));
     let filler = "checking the remaining machines";
     let operation: TalosOperation = serde_json::from_value(json!({
-        "metadata": {"name": "rolling", "namespace": "default"},
+        "metadata": {"name": "rolling", "namespace": "default", "creationTimestamp": ago(9)},
         "spec": {"clusterRef": {"name": "demo"}, "reboot": {"target": {"role": "controlplane"}}},
         "status": {
             "phase": "Running", "message": filler,
@@ -467,7 +467,7 @@ fn draining() -> TalosMachine {
             namespace: "default".into(),
             name: name.into(),
             since: Some(ago(75)),
-            reason: reason.into(),
+            reason: ichor_api::reason::Reason::named(reason),
             budget,
             message: message.into(),
         };

@@ -16,7 +16,6 @@ use ichor_machine_config::boot::reboot_command;
 use ichor_rules::availability::is_off;
 use tokio::time::Instant;
 
-use crate::actions::changes::{concerns, is_unsent};
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
@@ -67,8 +66,8 @@ pub async fn cluster(
         }
     }
     let lacking = all.iter().filter(|change| match machine {
-        Some(machine) => change.record.is_patch() && concerns(change, machine, &group),
-        None => is_unsent(change, &group),
+        Some(machine) => change.record.is_patch() && change.concerns(machine, &group),
+        None => change.is_unsent(&group),
     });
     let lacking = lacking
         .filter(|_| code == exit::DONE)

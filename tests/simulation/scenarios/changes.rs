@@ -125,6 +125,8 @@ fn observe_mode_reports_a_refused_patch_and_consent_resolves_it() {
         let link =
             json!({"apiVersion": "v1alpha1", "kind": "LinkConfig", "name": "eth0", "mtu": 9000});
         world.create_patch("jumbo", "worker", &link);
+        // The machine then reports the mode, for which this patch waits.
+        world.create_patch("good", "worker", &sysctls(json!({"user.good": "1"})));
         clock::minutes(3).await;
         world.check_states().await;
         prints(world, "kubectl ichor status", 0, &["needs action: jumbo"]).await;
@@ -198,7 +200,7 @@ fn the_steps_of_one_upgrade_stay_together_across_a_long_wait() {
         world.edit_cluster(
             json!({"talos": {"version": "v1.14.2"}, "kubernetes": {"version": "v1.36.4"}}),
         );
-        world.operation_with("ComingBack").await;
+        world.operation_with("Drain").await;
         let talos = last_upgrade(world);
         prints(
             world,
@@ -261,5 +263,25 @@ fn the_preview_of_an_undo_keeps_warnings_that_contain_the_name_of_the_upgrade() 
         super::steps::protect(world, upgraded).await;
         let preview = "kubectl ichor undo drain --dry-run";
         prints(world, preview, 0, &["is blocked", "drain"]).await;
+    });
+}
+
+#[test]
+fn the_name_of_an_unusable_patch_does_not_select_the_reboot_for_another_patch() {
+    on_workers(2, async |world| {
+        let settings =
+            json!({"configuration": {"reboots": "Automatic"}, "rollout": {"delay": "2h"}});
+        world.edit_cluster(settings);
+        let file = json!({"path": "/var/note", "op": "create", "content": "a", "permissions": 420});
+        world.create_patch("file", "worker", &json!({"machine": {"files": [file]}}));
+        let reboot = world.operation_with("Delay").await;
+        let source = json!({"secretKeyRef": {"name": "absent", "key": "patch"}});
+        let spec = json!({"target": {"role": "controlplane"}, "patchFrom": source});
+        world.create(PATCH, "unusable", spec);
+        clock::minutes(1).await;
+        let refusal = ["cannot cancel the patch unusable"];
+        prints(world, "kubectl ichor cancel tcp/unusable", 2, &refusal).await;
+        prints(world, "kubectl ichor cancel --dry-run", 0, &[reboot.name()]).await;
+        assert!(!world.unfinished_operations()[0].is_deleted());
     });
 }

@@ -157,7 +157,8 @@ fn only_a_long_power_failure_holds_an_upgrade_that_waits_for_its_window() {
             serde_json::json!({"rollout": super::closed_window(), "talos": {"version": "v1.14.2"}}),
         );
         world.operation_with("WindowClosed").await;
-        for (minutes, code, reason) in [(5, 0, "WindowClosed"), (20, 4, "Restored")] {
+        for (minutes, code, reason) in [(5, 0, "WindowClosed"), (20, 4, "AllControlPlanesRebooted")]
+        {
             world.cut_power("cp-1").await;
             clock::minutes(minutes).await;
             world.restore_power("cp-1").await;

@@ -82,7 +82,11 @@ fn a_bad_night_fits_one_screen_and_outlives_its_objects() {
                 clock::minutes(10).await;
                 break_network(world, Some("v1.14.2"));
                 world.types("kubectl ichor upgrade --talos v1.14.2").await;
-                for reason in ["AwaitingDaemonSets", "DaemonSetNotReady"] {
+                // A loss needs action after ten minutes, or when the upgrade pauses for the loss.
+                for (reason, state) in [
+                    ("AwaitingDaemonSets", "Waiting"),
+                    ("DaemonSetNotReady", "Needs action"),
+                ] {
                     let operation = world.operation_with(reason).await;
                     clock::minutes(3).await;
                     if topology != Topology::Single {
@@ -91,7 +95,7 @@ fn a_bad_night_fits_one_screen_and_outlives_its_objects() {
                     let status = on_one_screen(
                         world,
                         "status",
-                        &["Needs action:", "Last: patch tuning", "ichor undo"],
+                        &[&format!("{state}:"), "Last: patch tuning", "ichor undo"],
                     )
                     .await;
                     assert_eq!(
@@ -110,11 +114,15 @@ fn a_bad_night_fits_one_screen_and_outlives_its_objects() {
                     let progress = world
                         .screen(&format!("status top/{}", operation.name()))
                         .await;
-                    assert_mentions(&progress, &["upgrade needs action", "  Needs action  "]);
+                    let (state, verdict) = match state {
+                        "Waiting" => ("Running", "upgrade running"),
+                        _ => (state, "upgrade needs action"),
+                    };
+                    assert_mentions(&progress, &[verdict, &format!("  {state}  ")]);
                     on_one_screen(
                         world,
                         "history",
-                        &["Talos v1.14.1 to v1.14.2 Needs action 0/"],
+                        &[&format!("Talos v1.14.1 to v1.14.2 {state} 0/")],
                     )
                     .await;
                 }
@@ -324,8 +332,10 @@ fn a_watch_reports_a_loss_before_the_upgrade_pauses() {
                 .filter(|frame| frame.contains("NotRecovered"))
                 .collect();
             assert!(frames.len() > 1, "{screen}");
+            assert_mentions(frames[0], &["upgrade running"]);
+            assert_mentions(frames[frames.len() - 1], &["upgrade needs action"]);
             for frame in frames {
-                assert_mentions(frame, &["upgrade needs action"]);
+                assert_mentions(frame, &["kube-system/cni", "kubectl ichor undo"]);
             }
         },
     );

@@ -38,7 +38,7 @@ async fn pods_that_need_attention_are_listed_first() {
         .budgets([budget("web", "web", 0, 1, 1)]);
     let pass = run(&fake).await;
     assert_eq!(pass.status.pods[0].name, "web");
-    assert_eq!(pass.status.pods[0].reason, "Budget");
+    assert_eq!(pass.status.pods[0].reason.as_str(), "Budget");
     assert_eq!(pass.status.remaining, 31);
 }
 
@@ -124,7 +124,7 @@ fn long_status(pods: usize) -> DrainStatus {
     let entry = |i| DrainPodStatus {
         namespace: "a-rather-long-namespace-name".into(),
         name: format!("a-rather-long-pod-name-of-a-deployment-{i:03}"),
-        reason: "Budget".into(),
+        reason: ichor_api::reason::Reason::Budget,
         budget: Some(BudgetStatus {
             name: "a-rather-long-budget-name".into(),
             allowed: 0,

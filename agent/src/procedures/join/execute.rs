@@ -58,6 +58,7 @@ impl Procedure for Join<'_> {
                     if joined {
                         note_start(status).finished_at = Some(stamp());
                     }
+                    status.last_join.take_if(|join| join.finished_at.is_none());
                     status.conditions.retain(|c| c.type_ != JOINING);
                 })
                 .await?;

@@ -40,7 +40,25 @@ pub(super) async fn observe(ctx: &Context, state: &mut State, observed: &mut Obs
     };
     let (fact, lost) = match pods(ctx, observed).await {
         Ok(pods) => {
-            let pods: Vec<_> = pods.iter().filter_map(|pod| daemon_pod(ctx, pod)).collect();
+            let mut pods: Vec<_> = pods.iter().filter_map(|pod| daemon_pod(ctx, pod)).collect();
+            // A pod can stay Ready across a fast reboot, so the agent's clock times its containers.
+            state
+                .steady
+                .retain(|digest| pods.iter().any(|(pod, _)| pod.containers == *digest));
+            for (pod, found) in &mut pods {
+                let is_ready = *found > PodState::NotReady;
+                if let Some(lasted) = state
+                    .steady
+                    .note(&pod.containers, is_ready, ctx.clock.now())
+                {
+                    let is_steady = lasted >= ctx.settings.daemon_set_steady;
+                    *found = if is_steady {
+                        PodState::Steady
+                    } else {
+                        PodState::JustReady
+                    };
+                }
+            }
             // A pod is also absent for a moment whenever it is replaced.
             wait.assess(&pods, |set, is_absent| {
                 let key = (set.namespace.clone(), set.name.clone());

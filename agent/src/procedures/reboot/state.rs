@@ -17,6 +17,8 @@ pub struct State {
     pub timers: Timers<Timer>,
     /// The wait for configuration changes to be staged.
     pub staging: Timers<()>,
+    /// How long each DaemonSet pod has been Ready, by the digest of its containers.
+    pub steady: Timers<String>,
     /// How long each DaemonSet has had no pod on the machine, by namespace and name.
     pub absent: Timers<(String, String)>,
     pub drain: DrainState,
@@ -38,6 +40,7 @@ impl State {
         Self {
             timers: Timers::new(settings.timer_gap()),
             staging: Timers::new(settings.timer_gap()),
+            steady: Timers::new(settings.timer_gap()),
             absent: Timers::new(settings.timer_gap()),
             drain: DrainState::default(),
             drained: false,

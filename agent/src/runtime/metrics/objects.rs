@@ -496,10 +496,16 @@ mod tests {
         let spec =
             json!({"clusterRef": {"name": "demo"}, "reboot": {"target": {"role": "worker"}}});
         let status = json!({"phase": "Running", "machines": [{"name": "w-2", "phase": "Running", "reason": "Sent"}]});
-        let reboot = json!({"metadata": {"name": "o", "namespace": "default"}, "spec": spec, "status": status});
+        let reboot = json!({"metadata": {"name": "o", "namespace": "default", "creationTimestamp": "2027-01-01T00:00:00Z"}, "spec": spec, "status": status});
         writer.apply_watcher_event(&Event::Apply(serde_json::from_value(reboot).unwrap()));
         let cache = cache(machines, clusters);
         cache.operations.set(operations).unwrap();
+        let ended = json!([{"id": "1", "type": "Reboot", "kind": "TalosOperation", "name": "o", "startedAt": "2027-01-01T00:00:00Z"}]);
+        let finished = (
+            cluster().metadata.uid,
+            serde_json::from_value(ended).unwrap(),
+        );
+        cache.finished_changes.lock().unwrap().extend([finished]);
         metrics.objects.watch(cache, CancellationToken::new());
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();

@@ -1,6 +1,7 @@
 //! Advice for a pod that blocks a drain.
 
 use ichor_api::machine::DrainPodStatus;
+use ichor_api::reason::Reason;
 use ichor_text::shell::Command;
 use serde_json::json;
 
@@ -36,22 +37,22 @@ pub fn drain<'r>(pod: &DrainPodStatus, hold: &Hold, reader: impl Into<Reader<'r>
     let here = reader.given.named(&pod.namespace);
     let run = |text: &str, command| Advice::run(text, command, &here);
     let Some(budget) = &pod.budget else {
-        return match pod.reason.as_str() {
-            "Unmanaged" | "EmptyDir" => run(
+        return match pod.reason {
+            Reason::Unmanaged | Reason::EmptyDir => run(
                 "If you do not need the pod or its data, delete it:",
                 Command::new("kubectl delete").object("pod", &pod.name),
             ),
-            ichor_rules::drain::NOT_MIGRATABLE => run(
+            Reason::NotMigratable => run(
                 "Stop the virtual machine, or set its evictionStrategy to LiveMigrateIfPossible and restart it. To see which ones can migrate:",
                 Command::new("kubectl get virtualmachineinstances -o wide"),
             ),
-            "Finalizer" => run(
+            Reason::Finalizer => run(
                 "Fix the controller that owns the finalizer, or remove the finalizer if that controller is gone. To see the pod:",
                 Command::new("kubectl get")
                     .object("pod", &pod.name)
                     .words("-o yaml"),
             ),
-            "Terminating" => Advice {
+            Reason::Terminating => Advice {
                 steps: vec![run(
                     "The kubelet has not stopped the pod. Its grace period must fit in any spec.drain.timeout. To see its events:",
                     Command::new("kubectl describe").object("pod", &pod.name),
@@ -63,11 +64,11 @@ pub fn drain<'r>(pod: &DrainPodStatus, hold: &Hold, reader: impl Into<Reader<'r>
                         .words("--force --grace-period=0"),
                 )
             },
-            "SeveralBudgets" => run(
+            Reason::SeveralBudgets => run(
                 "Change the PodDisruptionBudgets so that only one selects the pod. To list them:",
                 Command::new("kubectl get pdb"),
             ),
-            "Error" | "Throttled" | "Denied" => Advice::run(
+            Reason::Error | Reason::Throttled | Reason::Denied => Advice::run(
                 "Check the API server, and any admission webhook for pods/eviction. To list the webhooks:",
                 Command::new("kubectl get validatingwebhookconfigurations"),
                 &reader.given.flags(),
@@ -101,7 +102,7 @@ pub fn drain<'r>(pod: &DrainPodStatus, hold: &Hold, reader: impl Into<Reader<'r>
                 .merge_patch(&json!({"spec": {"maxUnavailable": 1, "minAvailable": null}})),
         ),
         // Before the cordon, the replacement of a deleted pod could return to the Node.
-        Hold::Down if pod.since.is_none() && !pod.reason.is_empty() => run(
+        Hold::Down if pod.since.is_none() && !pod.reason.is_unset() => run(
             &format!(
                 "The pod is not Ready, but PodDisruptionBudget {name} still protects it. Fix the pod, or wait if it is starting. To allow the eviction of pods that are not Ready:"
             ),

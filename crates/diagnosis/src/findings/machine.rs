@@ -112,7 +112,7 @@ pub(crate) fn refused_repair(machine: &TalosMachine) -> Option<Finding<'_>> {
 /// A configuration change that waits at a gate, under the reason of that gate.
 pub(crate) fn gated_configuration(machine: &TalosMachine) -> Option<Finding<'_>> {
     let obstacle = machine.configuration_obstacle()?;
-    let Finding { on, subject } = configuration(machine)?;
+    let Finding { on, subject, .. } = configuration(machine)?;
     let finding = subject.finding(&on.name, obstacle.reason, &obstacle.message);
     Some(finding.since(&obstacle.since))
 }
@@ -133,9 +133,9 @@ pub fn damage(machine: &TalosMachine) -> Option<Finding<'_>> {
         .chain(workloads)
         .unzip();
     let (since, losses) = (starts.into_iter().min()?, losses.join("; "));
-    let message = format!("{name} has not recovered from its last change: {losses}");
-    let finding = Subject::Damaged(machine).finding(name, Reason::NotRecovered, message);
-    Some(finding.since(since))
+    let context = format!("{name} has not recovered from its last change");
+    let finding = Subject::Damaged(machine).finding(name, Reason::NotRecovered, losses);
+    Some(finding.introduced(&context).since(since))
 }
 
 /// The fault of `machine` that the `step` of its operation neither reports nor may be repairing.

@@ -5,6 +5,7 @@ use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::{Log, operations};
+use crate::Subject;
 use crate::findings::join;
 use crate::objects::name_of;
 
@@ -126,6 +127,14 @@ impl Log<'_, '_> {
             let has_joined = end >= Some(&change.started_at)
                 || (machine.identity().node_id.is_some() && machine.maintenance().is_none());
             if is_open {
+                let listed = self.findings.iter().find(|finding| {
+                    matches!(finding.subject, Subject::Machine(_)) && finding.on.name == name
+                });
+                // The fault of the machine explains a step that does not end.
+                let step = step.map(|step| match listed {
+                    Some(fault) if step.needs_action(self.group) => fault.clone(),
+                    _ => step,
+                });
                 self.follow(change, self.assess(step.as_slice()));
             } else if has_joined {
                 change.done = 1;

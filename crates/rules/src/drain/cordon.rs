@@ -46,9 +46,6 @@ fn tolerates_cordon(toleration: &Toleration) -> bool {
         && ((key.is_empty() && exists) || (key == UNSCHEDULABLE && value.is_empty()))
 }
 
-/// The reason of a pod whose virtual machine must migrate, and cannot.
-pub const NOT_MIGRATABLE: &str = "NotMigratable";
-
 /// An operator that allows the eviction of its pod only after the drain has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operator {

@@ -126,7 +126,8 @@ fn next(cluster: &TalosCluster, group: &Group<'_>, changes: &[Change<'_>], clock
         (State::NeedsAction, _) => ", blocked".to_owned(),
         (State::Paused, _) if !cluster.is_observed() => ", paused".to_owned(),
         (State::Waiting, Some(wait)) if wait.reason.is_wait() && !wait.is_schedule() => {
-            format!(", waiting ({})", wait.reason)
+            let marked = change.operation.map(|operation| &operation.metadata);
+            format!("{}, waiting ({})", when(marked, false), wait.reason)
         }
         (_, wait) => when(
             change.operation.map(|operation| &operation.metadata),

@@ -33,7 +33,7 @@ fn a_broken_network_pod_stops_the_upgrade_and_the_advised_rollback_repairs_it() 
         assert_eq!(paused["status"]["phase"], "Paused");
         assert_mentions(
             text(&paused["status"]["message"]),
-            &["pod kube-system/cni-"],
+            &["the pod of DaemonSet kube-system/cni is not Ready"],
         );
 
         let why = world

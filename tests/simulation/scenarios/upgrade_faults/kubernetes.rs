@@ -146,7 +146,7 @@ fn an_unhealthy_control_plane_blocks_the_others_and_cancellation_changes_nothing
             clock::seconds(1).await;
             let last = history.versions().pop().unwrap();
             assert_eq!(last["metadata"]["name"], name);
-            assert_eq!(last["status"]["phase"], "Failed");
+            assert_eq!(last["status"]["phase"], "Canceled");
         }
         world.machine("cp-3").hold_api_server(false);
         until_unlocked(world).await;
