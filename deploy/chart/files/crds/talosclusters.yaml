@@ -1945,6 +1945,12 @@ spec:
                     description: The TalosOperation that is running, or whose failure stops the upgrade.
                     nullable: true
                     type: string
+                  parent:
+                    description: >-
+                      The last TalosOperation of the unfinished upgrade, which becomes the parent of
+                      the next one.
+                    nullable: true
+                    type: string
                   reverted:
                     description: The machines that returned to an older Talos version. Each causes only one hold.
                     items:

@@ -229,6 +229,44 @@ spec:
                 format: int32
                 nullable: true
                 type: integer
+              change:
+                description: The last edit of the patch or of its Secret.
+                nullable: true
+                properties:
+                  generation:
+                    description: The `metadata.generation` of the patch.
+                    format: int64
+                    type: integer
+                  paths:
+                    description: >-
+                      The settings that the edit adds, changes or removes. Absent if no agent ran
+                      during the edit.
+                    items:
+                      type: string
+                    type: array
+                  reverts:
+                    description: Whether the edit restores the spec that the patch had before its previous edit.
+                    type: boolean
+                  secretVersion:
+                    description: >-
+                      The `metadata.resourceVersion` of the Secret, if an edit of the Secret began
+                      the change.
+                    nullable: true
+                    type: string
+                  specs:
+                    description: Digests of the spec after the edit and, if known, before the edit.
+                    items:
+                      type: string
+                    type: array
+                  startedAt:
+                    description: When the agent saw the edit.
+                    format: date-time
+                    type: string
+                required:
+                - generation
+                - specs
+                - startedAt
+                type: object
               conditions:
                 description: >-
                   The condition `Ready`, which is True when all target machines run with the

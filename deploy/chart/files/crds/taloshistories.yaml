@@ -68,13 +68,30 @@ spec:
                       nullable: true
                       properties:
                         machine:
-                          description: The machine that had the problem.
+                          description: The machine at which the work stops, if it stops at only one.
                           type: string
+                        machines:
+                          description: The other machines that the work waits for.
+                          items:
+                            type: string
+                          type: array
                         message:
-                          description: The start of the problem's description. Omitted if it could quote a patch.
+                          description: >-
+                            A description of the cause. A history omits a description that could quote a
+                            patch.
                           type: string
+                        objects:
+                          description: The claims, CephClusters or DiskPools that cause a wait for storage.
+                          items:
+                            type: string
+                          type: array
                         reason:
-                          description: A condition reason.
+                          description: A stable CamelCase identifier for the cause, such as `HealthCheckFailed`.
+                          type: string
+                        since:
+                          description: When this reason started blocking the work.
+                          format: date-time
+                          nullable: true
                           type: string
                       required:
                       - reason
@@ -119,8 +136,19 @@ spec:
                     name:
                       description: The name of that object.
                       type: string
+                    paths:
+                      description: >-
+                        The settings that the change of a patch adds, changes or removes. A long list
+                        is truncated, and then ends with `...`.
+                      items:
+                        type: string
+                      type: array
                     result:
                       description: "`Complete`, `Failed`, `Canceled`, `Superseded`, `Reverted`, `Abandoned`, `Unknown` or the outcome of a removal. Absent until the change ends. Later releases can add values."
+                      nullable: true
+                      type: string
+                    reverts:
+                      description: The ID of the earlier change of the same patch that this change undoes.
                       nullable: true
                       type: string
                     startedAt:
@@ -199,13 +227,30 @@ spec:
                       nullable: true
                       properties:
                         machine:
-                          description: The machine that had the problem.
+                          description: The machine at which the work stops, if it stops at only one.
                           type: string
+                        machines:
+                          description: The other machines that the work waits for.
+                          items:
+                            type: string
+                          type: array
                         message:
-                          description: The start of the problem's description. Omitted if it could quote a patch.
+                          description: >-
+                            A description of the cause. A history omits a description that could quote a
+                            patch.
                           type: string
+                        objects:
+                          description: The claims, CephClusters or DiskPools that cause a wait for storage.
+                          items:
+                            type: string
+                          type: array
                         reason:
-                          description: A condition reason.
+                          description: A stable CamelCase identifier for the cause, such as `HealthCheckFailed`.
+                          type: string
+                        since:
+                          description: When this reason started blocking the work.
+                          format: date-time
+                          nullable: true
                           type: string
                       required:
                       - reason
@@ -250,8 +295,19 @@ spec:
                     name:
                       description: The name of that object.
                       type: string
+                    paths:
+                      description: >-
+                        The settings that the change of a patch adds, changes or removes. A long list
+                        is truncated, and then ends with `...`.
+                      items:
+                        type: string
+                      type: array
                     result:
                       description: "`Complete`, `Failed`, `Canceled`, `Superseded`, `Reverted`, `Abandoned`, `Unknown` or the outcome of a removal. Absent until the change ends. Later releases can add values."
+                      nullable: true
+                      type: string
+                    reverts:
+                      description: The ID of the earlier change of the same patch that this change undoes.
                       nullable: true
                       type: string
                     startedAt:

@@ -529,13 +529,18 @@ spec:
                 description: The check that blocks the machine's next configuration change.
                 nullable: true
                 properties:
+                  machine:
+                    description: The machine at which the work stops, if it stops at only one.
+                    type: string
                   machines:
-                    description: The unavailable workers that cause the reason `MaxUnavailable`.
+                    description: The other machines that the work waits for.
                     items:
                       type: string
                     type: array
                   message:
-                    description: A description of the cause.
+                    description: >-
+                      A description of the cause. A history omits a description that could quote a
+                      patch.
                     type: string
                   objects:
                     description: The claims, CephClusters or DiskPools that cause a wait for storage.
@@ -548,11 +553,10 @@ spec:
                   since:
                     description: When this reason started blocking the work.
                     format: date-time
+                    nullable: true
                     type: string
                 required:
-                - message
                 - reason
-                - since
                 type: object
               directories:
                 description: >-
@@ -1056,6 +1060,22 @@ spec:
                 description: The kubelet version that the machine's Node reports.
                 nullable: true
                 type: string
+              lastJoin:
+                description: The last join that Ichor ran on the machine.
+                nullable: true
+                properties:
+                  finishedAt:
+                    description: When the machine had joined.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  startedAt:
+                    description: When the agent began the join.
+                    format: date-time
+                    type: string
+                required:
+                - startedAt
+                type: object
               leftBehind:
                 description: >-
                   Adopted values that stayed on the machine when their patch was deleted or

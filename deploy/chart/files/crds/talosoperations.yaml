@@ -656,8 +656,8 @@ spec:
                 type: string
               conditions:
                 description: >-
-                  The condition `Progressing`, and `Complete` or `Failed` after the operation has
-                  ended.
+                  The condition `Progressing`, and `Complete`, `Failed` or `Canceled` after the
+                  operation has ended.
                 items:
                   description: One aspect of an object's state, in the format of `metav1.Condition`.
                   properties:
@@ -886,6 +886,7 @@ spec:
                       - Paused
                       - Complete
                       - Failed
+                      - Canceled
                       type: string
                     reason:
                       description: >-
@@ -976,13 +977,18 @@ spec:
                   window is closed.
                 nullable: true
                 properties:
+                  machine:
+                    description: The machine at which the work stops, if it stops at only one.
+                    type: string
                   machines:
-                    description: The unavailable workers that cause the reason `MaxUnavailable`.
+                    description: The other machines that the work waits for.
                     items:
                       type: string
                     type: array
                   message:
-                    description: A description of the cause.
+                    description: >-
+                      A description of the cause. A history omits a description that could quote a
+                      patch.
                     type: string
                   objects:
                     description: The claims, CephClusters or DiskPools that cause a wait for storage.
@@ -995,11 +1001,10 @@ spec:
                   since:
                     description: When this reason started blocking the work.
                     format: date-time
+                    nullable: true
                     type: string
                 required:
-                - message
                 - reason
-                - since
                 type: object
               operation:
                 description: "The type of operation: `Reboot`, `Shutdown`, `Reset`, `Upgrade`, `Rollback`, `EtcdSnapshot` or `EtcdRestore`."
@@ -1013,6 +1018,7 @@ spec:
                 - Paused
                 - Complete
                 - Failed
+                - Canceled
                 nullable: true
                 type: string
               progress:
@@ -1034,6 +1040,27 @@ spec:
               superseded:
                 description: Whether this automatic reboot has given way to a corrected configuration.
                 type: boolean
+              talos:
+                description: >-
+                  What a Talos upgrade or a rollback changes, recorded when its machines are
+                  selected.
+                nullable: true
+                properties:
+                  extensions:
+                    description: >-
+                      Describes the system extensions that an upgrade changes, such as `add
+                      iscsi-tools`.
+                    nullable: true
+                    type: string
+                  from:
+                    description: The lowest version that the selected machines ran.
+                    nullable: true
+                    type: string
+                  to:
+                    description: For a rollback, the lowest version that the machines return to.
+                    nullable: true
+                    type: string
+                type: object
             type: object
         required:
         - spec
