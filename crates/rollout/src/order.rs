@@ -7,6 +7,7 @@ use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::drain::workloads::primaries;
 use k8s_openapi::api::core::v1::Pod;
 
+use crate::purpose::minor;
 use crate::stored::{name_of, staged};
 use crate::{Change, Kind, Machine};
 
@@ -66,9 +67,8 @@ impl Change {
                 Kind::Talos(_) | Kind::Rollback => (primaries, leader == Some(name_of(machine))),
                 Kind::Patch | Kind::Reboot | Kind::PendingReboot => (primaries, false),
             };
-            // Every other control plane would wait for the failing component.
-            if matches!(self.kind, Kind::Kubernetes(_)) {
-                rank.is_no_canary &= machine.unready_control_plane().is_none();
+            if let Kind::Kubernetes(target) = &self.kind {
+                rank.is_no_canary &= !fails_on_newer_release(machine, target);
             }
             if self.automatic && self.kind == Kind::PendingReboot {
                 rank.is_no_canary = !staged(machine).any(|own| !own.is_open());
@@ -76,6 +76,17 @@ impl Change {
             rank
         });
     }
+}
+
+/// Whether a return to `target` may repair the control plane, for which all others would wait.
+fn fails_on_newer_release(machine: &TalosMachine, target: &str) -> bool {
+    let patch = |version: &str| version.rsplit('.').next()?.parse::<u32>().ok();
+    let status = machine.status.as_ref();
+    let running = status.and_then(|status| status.api_server_version.as_deref());
+    machine.unready_control_plane().is_some()
+        && running.is_some_and(|running| {
+            minor(running).eq(minor(target)) && patch(running) > patch(target)
+        })
 }
 
 fn etcd_leader(cluster: &TalosCluster) -> Option<&str> {

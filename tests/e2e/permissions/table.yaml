@@ -154,6 +154,7 @@ TalosOperation:
   - {field: only-pending, values: ["true"]}
   - {field: return-to, values: [v1.14.1]}
   - {field: undoes, values: [talos-v1.14.2]}
+  - {field: parent, values: [talos-v1.14.2]}
   - {field: pause, values: ["true"]}
   - {field: resume, values: [token]}
   - {field: skip, values: [a]}

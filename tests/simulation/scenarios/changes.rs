@@ -272,8 +272,8 @@ fn the_name_of_an_unusable_patch_does_not_select_the_reboot_for_another_patch() 
         let settings =
             json!({"configuration": {"reboots": "Automatic"}, "rollout": {"delay": "2h"}});
         world.edit_cluster(settings);
-        let file = json!({"path": "/var/note", "op": "create", "content": "a", "permissions": 420});
-        world.create_patch("file", "worker", &json!({"machine": {"files": [file]}}));
+        let env = json!({"machine": {"env": {"BOOT_a": "1"}}});
+        world.create_patch("env", "worker", &env);
         let reboot = world.operation_with("Delay").await;
         let source = json!({"secretKeyRef": {"name": "absent", "key": "patch"}});
         let spec = json!({"target": {"role": "controlplane"}, "patchFrom": source});

@@ -332,11 +332,11 @@ fn a_watch_reports_a_loss_before_the_upgrade_pauses() {
                 .filter(|frame| frame.contains("NotRecovered"))
                 .collect();
             assert!(frames.len() > 1, "{screen}");
-            assert_mentions(frames[0], &["upgrade running"]);
-            assert_mentions(frames[frames.len() - 1], &["upgrade needs action"]);
+            // The upgrade pauses before the loss alone would need action.
             for frame in frames {
-                assert_mentions(frame, &["kube-system/cni", "kubectl ichor undo"]);
+                assert_mentions(frame, &["upgrade running", "kubectl ichor undo"]);
             }
+            assert_mentions(&screen, &["upgrade needs action", "DaemonSetNotReady"]);
         },
     );
 }
