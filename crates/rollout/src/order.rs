@@ -81,12 +81,15 @@ impl Change {
 /// Whether a return to `target` may repair the control plane, for which all others would wait.
 fn fails_on_newer_release(machine: &TalosMachine, target: &str) -> bool {
     let patch = |version: &str| version.rsplit('.').next()?.parse::<u32>().ok();
-    let status = machine.status.as_ref();
-    let running = status.and_then(|status| status.api_server_version.as_deref());
+    // The controllers return together with the kubelet, after the API server.
+    let mut running = (machine.status.iter()).flat_map(|status| {
+        status
+            .api_server_version
+            .iter()
+            .chain(&status.kubernetes_version)
+    });
     machine.unready_control_plane().is_some()
-        && running.is_some_and(|running| {
-            minor(running).eq(minor(target)) && patch(running) > patch(target)
-        })
+        && running.any(|version| minor(version).eq(minor(target)) && patch(version) > patch(target))
 }
 
 fn etcd_leader(cluster: &TalosCluster) -> Option<&str> {

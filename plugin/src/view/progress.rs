@@ -71,6 +71,8 @@ impl Display {
                 State::Waiting
             }
             _ if operation.phase().is_over() => State::Done,
+            // The agent has yet to store the result.
+            Some(State::Done) if !operation.is_being_deleted() => State::Running,
             state => state.unwrap_or(State::Waiting),
         };
         let headline_in = |state| headline(operation, progress, state, group, format);
@@ -129,6 +131,7 @@ fn headline(
     let (colour, word) = match operation.phase() {
         OperationPhase::Failed => (AnsiColor::Red, "failed"),
         OperationPhase::Canceled => (AnsiColor::Yellow, "canceled"),
+        phase if !phase.is_over() && state == Some(State::Done) => (AnsiColor::Yellow, "canceled"),
         _ => (colour(state), state.map_or("requested", State::as_str)),
     };
     let verb = operation

@@ -1,5 +1,6 @@
 //! What a change records when it begins, and what every reader makes of that record.
 
+use ichor_fake_talos::installer::ImageFault;
 use serde_json::{Value, json};
 
 use super::steps::{
@@ -284,4 +285,29 @@ fn the_name_of_an_unusable_patch_does_not_select_the_reboot_for_another_patch() 
         prints(world, "kubectl ichor cancel --dry-run", 0, &[reboot.name()]).await;
         assert!(!world.unfinished_operations()[0].is_deleted());
     });
+}
+
+#[test]
+fn a_release_installs_after_the_undo_of_its_failed_installation() {
+    for topology in Topology::ALL {
+        scenario(topology, async |world| {
+            let (registry, upgrade) = (
+                world.sim.registry(),
+                "kubectl ichor upgrade --talos v1.14.2",
+            );
+            registry.set_fault("v1.14.2", Some(ImageFault::InstallerFails));
+            world.types(upgrade).await;
+            world.operation_with("InstallFailed").await;
+            world.types(&undo_last(world)).await;
+            assert!(world.converge().await.is_empty());
+            // Only a reboot shows whether the installer has changed the boot entry.
+            world.excuse(crate::world::Invariant::RebootIsUseful);
+            let [canary] = world.calls("Reboot").try_into().unwrap();
+
+            registry.set_fault("v1.14.2", None);
+            world.types(upgrade).await;
+            world.settle().await;
+            assert_eq!(world.machine(&canary).system().version, "v1.14.2");
+        });
+    }
 }

@@ -140,7 +140,7 @@ async fn interrupted(judge: &Judge, request: &Request) -> Option<String> {
     })
 }
 
-/// One warning for each kind of work that `Manage` mode starts.
+/// One warning for each kind of work that `Manage` mode starts, and one for the blocked patches.
 fn pending(
     cluster: &TalosCluster,
     machines: &[TalosMachine],
@@ -153,19 +153,29 @@ fn pending(
     let is_pending = |patch: &&TalosConfigPatch| {
         let status = patch.status.as_ref();
         let ready = status.and_then(|status| find_condition(&status.conditions, READY));
-        cluster.metadata.name.as_ref() == Some(&patch.spec.cluster_ref.name)
-            && ready.is_none_or(|ready| {
-                status.and_then(|status| status.observed_generation) != patch.metadata.generation
-                    || matches!(
-                        PatchReason::of(ready.reason),
-                        Some(PatchReason::Pending | PatchReason::RebootPending)
-                    )
-            })
+        ready.is_none_or(|ready| {
+            status.and_then(|status| status.observed_generation) != patch.metadata.generation
+                || matches!(
+                    PatchReason::of(ready.reason),
+                    Some(PatchReason::Pending | PatchReason::RebootPending)
+                )
+        })
+    };
+    let is_blocked = |patch: &&TalosConfigPatch| {
+        use PatchReason::{Conflict, Refused, Unusable};
+        let status = patch.status.as_ref();
+        let ready = status.and_then(|status| find_condition(&status.conditions, READY));
+        let reason = ready.and_then(|ready| PatchReason::of(ready.reason));
+        !is_pending(patch) && matches!(reason, Some(Conflict | Refused | Unusable))
     };
     let patches = patches
         .iter()
-        .filter(is_pending)
+        .filter(|patch| cluster.metadata.name.as_ref() == Some(&patch.spec.cluster_ref.name));
+    let blocked = patches
+        .clone()
+        .filter(is_blocked)
         .map(TalosConfigPatch::name_any);
+    let patches = patches.filter(is_pending).map(TalosConfigPatch::name_any);
     let joins = machines.iter().filter(|m| m.condition(JOINING).is_some());
     let policy = cluster.spec.configuration.as_ref().map(|c| c.reboots);
     let reboots = machines.iter().filter(|machine| {
@@ -174,13 +184,17 @@ fn pending(
                 .boot_failure()
                 .is_some_and(|failure| !failure.reverted)
     });
-    let work: [(&str, Vec<String>); 4] = [
+    let work: [(&str, Vec<String>); 5] = [
         ("allows the upgrade to", versions.collect()),
         (
             "reboots these machines:",
             reboots.map(TalosMachine::name_any).collect(),
         ),
         ("applies these TalosConfigPatches:", patches.collect()),
+        (
+            "cannot apply these TalosConfigPatches, which need action:",
+            blocked.collect(),
+        ),
         (
             "joins these machines:",
             joins.map(TalosMachine::name_any).collect(),

@@ -70,6 +70,9 @@ async fn a_removal_a_join_and_a_teardown_with_reset_are_refused() {
 async fn leaving_the_mode_requires_git_or_override_and_names_the_pending_work() {
     let api = observed_api();
     api.put(config_patch("tuning"));
+    let ready = json!({"type": "Ready", "status": "False", "reason": "Refused", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
+    let refused = json!({"metadata": {"generation": 1}, "status": {"observedGeneration": 1, "conditions": [ready]}});
+    api.put(patched(config_patch("jumbo"), refused));
     let (observed, managed) = (observed(), cluster("demo"));
     let update = |user, old, new| review("UPDATE", "talosclusters", user, Some(old), Some(new));
     assert_allowed(
@@ -81,7 +84,11 @@ async fn leaving_the_mode_requires_git_or_override_and_names_the_pending_work() 
     for user in [OTTO, ARGOCD] {
         let answer = api.ask(&update(user, &observed, &managed)).await;
         assert_allowed(user, &answer);
-        assert_warns(&answer, &["TalosConfigPatches: tuning"]);
+        let warnings = [
+            "Manage mode applies these TalosConfigPatches: tuning",
+            "Manage mode cannot apply these TalosConfigPatches, which need action: jumbo",
+        ];
+        assert_eq!(answer["warnings"], json!(warnings));
     }
 }
 

@@ -58,6 +58,9 @@ pub struct Entry<'a> {
     pub state: State,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) cause: Option<&'a Obstacle>,
+    /// Whether the change has overcome `cause`, and runs again.
+    #[serde(skip)]
+    pub(super) is_cause_past: bool,
     /// The record in the format of a TalosHistory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) change: Option<&'a ChangeRecord>,
@@ -228,6 +231,7 @@ fn recorded<'a>(current: &'a Change<'_>, all: &'a [Change<'_>]) -> Entry<'a> {
             .map(|(component, to)| format!("{component} {to}")),
         state: current.state,
         cause: current.cause(),
+        is_cause_past: current.state == State::Running && current.wait.is_none(),
         undone: undone.map(|undone| &undone.record),
         change: Some(change),
         ..Entry::default()

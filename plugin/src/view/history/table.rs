@@ -109,11 +109,7 @@ pub fn lines(entries: &[Entry<'_>], zone: &TimeZone, format: &Format, wide: bool
 }
 
 fn details(entry: &Entry<'_>, time: &dyn Fn(&Time) -> String, wide: bool) -> Vec<String> {
-    let when = if entry.state == State::Running {
-        "earlier "
-    } else {
-        ""
-    };
+    let when = if entry.is_cause_past { "earlier " } else { "" };
     // An operation that still exists has the whole message of its failure.
     let cause = entry
         .cause
