@@ -1,5 +1,6 @@
 //! The list of unfinished changes, from which `start`, `pause`, `resume` and `cancel` select.
 
+use ichor_api::config_patch::PatchState;
 use ichor_api::history::ChangeType;
 use ichor_api::reason::Reason;
 use ichor_diagnosis::change::{Change, title};
@@ -79,8 +80,16 @@ impl Filter {
                 let is_named = matches!(self, Self::Patch(_));
                 let patch = group.patch(&change.record.name).filter(|_| is_sent);
                 let ready = patch.and_then(patch::readiness).map(|ready| ready.reason);
+                // A machine that is off keeps the whole patch `Pending`.
+                let awaits_boot = patch.into_iter().flat_map(patch::machines).any(|target| {
+                    target.state == PatchState::Staged || target.reason == Reason::RebootPending
+                });
                 selected.extend(match (ready, &reboot) {
-                    (Some(Reason::RebootPending), Some(reboot)) => is_named.then(|| reboot.clone()),
+                    (Some(Reason::RebootPending | Reason::Pending), Some(reboot))
+                        if awaits_boot =>
+                    {
+                        is_named.then(|| reboot.clone())
+                    }
                     // No machine is going to receive a refused patch.
                     (Some(reason), _) if reason.is_obstacle() => is_named.then_some(change),
                     _ => Some(change),

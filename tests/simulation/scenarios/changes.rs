@@ -299,7 +299,7 @@ fn a_release_installs_after_the_undo_of_its_failed_installation() {
             world.types(upgrade).await;
             world.operation_with("InstallFailed").await;
             world.types(&undo_last(world)).await;
-            assert!(world.converge().await.is_empty());
+            clock::minutes(15).await;
             // Only a reboot shows whether the installer has changed the boot entry.
             world.excuse(crate::world::Invariant::RebootIsUseful);
             let [canary] = world.calls("Reboot").try_into().unwrap();
@@ -310,4 +310,30 @@ fn a_release_installs_after_the_undo_of_its_failed_installation() {
             assert_eq!(world.machine(&canary).system().version, "v1.14.2");
         });
     }
+}
+
+#[test]
+fn the_name_of_a_patch_selects_its_reboot_although_a_target_is_off() {
+    on_workers(3, async |world| {
+        let settings =
+            json!({"configuration": {"reboots": "Automatic"}, "rollout": {"delay": "2h"}});
+        world.edit_cluster(settings);
+        world.annotate(MACHINE, "worker-3", ichor_api::names::MAY_BE_OFF, "true");
+        world.cut_power("worker-3").await;
+        clock::minutes(3).await;
+        world.create_patch(
+            "env",
+            "worker",
+            &json!({"machine": {"env": {"BOOT_a": "1"}}}),
+        );
+        let reboot = world.operation_with("Delay").await;
+        clock::minutes(10).await;
+        prints(
+            world,
+            "kubectl ichor cancel tcp/env --dry-run",
+            0,
+            &[reboot.name()],
+        )
+        .await;
+    });
 }

@@ -162,11 +162,11 @@ fn pending(
         })
     };
     let is_blocked = |patch: &&TalosConfigPatch| {
-        use PatchReason::{Conflict, Refused, Unusable};
+        use PatchReason::{Conflict, NotActedOn, Refused, Unusable};
         let status = patch.status.as_ref();
         let ready = status.and_then(|status| find_condition(&status.conditions, READY));
         let reason = ready.and_then(|ready| PatchReason::of(ready.reason));
-        !is_pending(patch) && matches!(reason, Some(Conflict | Refused | Unusable))
+        !is_pending(patch) && matches!(reason, Some(Conflict | NotActedOn | Refused | Unusable))
     };
     let patches = patches
         .iter()

@@ -45,7 +45,8 @@ pub(super) async fn observe(ctx: &Context, state: &mut State, observed: &mut Obs
             state
                 .steady
                 .retain(|digest| pods.iter().any(|(pod, _)| pod.containers == *digest));
-            for (pod, found) in &mut pods {
+            // That clock starts again after an outage of the agent, and must not make a pod overdue.
+            for (pod, found) in pods.iter_mut().filter(|_| waited < wait.limit()) {
                 let is_ready = *found > PodState::NotReady;
                 if let Some(lasted) = state
                     .steady

@@ -86,3 +86,18 @@ fn an_updated_daemon_set_is_excused_on_one_machine_and_stops_the_upgrade_on_the_
         );
     });
 }
+
+#[test]
+fn an_outage_of_the_agent_does_not_make_a_healthy_pod_overdue() {
+    with_short_wait(async |world| {
+        let request = json!({"upgrade": {"talos": "v1.14.2"}});
+        world.create(crate::api::resources::OPERATION, "up", request);
+        world.operation_with("AwaitingDaemonSets").await;
+        world.stop_agents();
+        crate::clock::minutes(8).await;
+        world.start_agents(crate::world::Resumed::BySamePod);
+        world.settle().await;
+        assert_eq!(world.calls("Upgrade").len(), 3);
+        assert!(!world.journal().contains("DaemonSetNotReady"));
+    });
+}

@@ -72,8 +72,20 @@ pub async fn execute(
         }
         InstallStep::Pause(failure) => Box::pin(pause(ctx, run, observed, &failure)).await,
         InstallStep::Requeue => {
-            let message =
-                "the machine has booted the image of the undone upgrade, and returns next";
+            let last = observed
+                .machine
+                .as_ref()
+                .and_then(TalosMachine::installation);
+            let message = match last.filter(|r| r.state == InstallationState::FellBack) {
+                Some(installation) => {
+                    // After a failed installer, the previous image is the expected result.
+                    if !installation.message.is_empty() {
+                        mark_reported(ctx, observed).await?;
+                    }
+                    "the machine has booted its previous image"
+                }
+                None => "the machine has booted the image of the undone upgrade, and returns next",
+            };
             let mut progress =
                 Progress::new(&observed.snapshot.machine, Pending, installing, message);
             progress.requeues = true;
@@ -295,20 +307,8 @@ fn conclude(status: &mut TalosMachineStatus, evidence: Evidence, output: &str) {
     record.reported = evidence == Evidence::NotStarted;
 }
 
-/// Marks the failure as reported only after the pause is stored, so a crash can repeat the pause but not skip it.
-async fn pause(
-    ctx: &Context,
-    run: &mut Run<State>,
-    observed: &Observed,
-    failure: &Obstacle,
-) -> Result<Outcome, PassError> {
-    let Obstacle {
-        reason, message, ..
-    } = failure;
-    if !observed.is_paused_for(*reason) {
-        block(ctx, run, observed, Paused, *reason, message).await?;
-    }
-    undo_cordon(observed).await?;
+/// Lets the next operation continue despite the failure of the observed installation.
+async fn mark_reported(ctx: &Context, observed: &Observed) -> kube::Result<()> {
     let seen = observed
         .machine
         .as_ref()
@@ -323,6 +323,24 @@ async fn pause(
         }
     })
     .await?;
+    Ok(())
+}
+
+/// Marks the failure as reported only after the pause is stored, so a crash can repeat the pause but not skip it.
+async fn pause(
+    ctx: &Context,
+    run: &mut Run<State>,
+    observed: &Observed,
+    failure: &Obstacle,
+) -> Result<Outcome, PassError> {
+    let Obstacle {
+        reason, message, ..
+    } = failure;
+    if !observed.is_paused_for(*reason) {
+        block(ctx, run, observed, Paused, *reason, message).await?;
+    }
+    undo_cordon(observed).await?;
+    mark_reported(ctx, observed).await?;
     events::rollout_warning(
         ctx,
         &observed.operation,
