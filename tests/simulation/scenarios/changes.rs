@@ -337,3 +337,18 @@ fn the_name_of_a_patch_selects_its_reboot_although_a_target_is_off() {
         .await;
     });
 }
+
+#[test]
+fn changes_that_wait_for_a_window_cause_no_status_write() {
+    on_workers(2, async |world| {
+        world.edit_cluster(json!({"rollout": closed_window(), "talos": {"version": "v1.14.2"}}));
+        let kubelet = json!({"machine": {"kubelet": {"extraArgs": {"max-pods": "251"}}}});
+        world.create_patch("pods", "worker", &kubelet);
+        world.operation_with("WindowClosed").await;
+        clock::minutes(10).await;
+        let writes = || [MACHINE, OPERATION, PATCH, HISTORY].map(|kind| world.api.last_write(kind));
+        let before = writes();
+        clock::minutes(60).await;
+        assert_eq!(writes(), before);
+    });
+}

@@ -138,6 +138,7 @@ fn replay(situation: Situation, cluster: &Value) -> (Calls, Option<Vec<String>>)
         let after_the_command = calls_until_idle(world, situation.command(world)).await;
         if situation == Situation::EarlierChanges {
             history::assert_history_continues(world, cluster).await;
+            history::undo_the_recorded_upgrade(world).await;
         }
         assert_eq!(world.violations(), []);
         let calls = Calls {

@@ -31,3 +31,24 @@ pub async fn assert_history_continues(world: &World, cluster: &Value) {
         assert_eq!(entries.count(), 1, "{change}");
     }
 }
+
+/// Undoes the upgrade whose operation was deleted, so that only the saved history describes it.
+pub async fn undo_the_recorded_upgrade(world: &World) {
+    let history = world.object(HISTORY, "demo").unwrap();
+    let mut changes = items(&history["status"]["changes"]).iter();
+    let upgrade = changes
+        .find(|change| change["type"] == "TalosUpgrade")
+        .unwrap();
+    let name = text(&upgrade["name"]);
+    world.types(&format!("kubectl ichor undo {name}")).await;
+    world.settle().await;
+    for machine in world.sim.nodes() {
+        assert_eq!(
+            machine.system().version,
+            text(&upgrade["from"]),
+            "{}",
+            machine.name
+        );
+    }
+    assert_eq!(world.cluster().reason("UpToDate"), "VersionsMatch");
+}
