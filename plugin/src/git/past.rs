@@ -1,6 +1,7 @@
 //! Finds the commit that last changed a TalosConfigPatch or its Secret, and the text before that commit.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use ichor_k8s::json::text;
 use ichor_text::printable;
@@ -9,13 +10,16 @@ use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::build::Build;
+use super::build::{Build, Rendered};
+use super::files::child;
 use super::source::{self, Source};
 use super::tree::is_kustomization;
 use super::{Checkout, Error, Object};
 
 /// How many first-parent commits are searched.
 const DEPTH: usize = 200;
+/// Longer pathspecs would exceed the command line of Windows.
+const PATHSPEC_BYTES: usize = 24_000;
 /// How many reversals in a row are followed.
 const REVERSALS: usize = 8;
 /// Starts the message of `git revert`.
@@ -67,6 +71,8 @@ pub struct Earlier {
     pub(super) inputs: Vec<(String, String)>,
     /// The files that decide the object, apart from kustomizations. `None` if any file may.
     files: Option<BTreeSet<String>>,
+    /// The pathspecs of the kustomizations that the sources use or could use.
+    kustomizations: BTreeSet<String>,
 }
 
 /// The manifest of an object, as Git stores it.
@@ -370,12 +376,14 @@ impl Walk<'_> {
             manifest: None,
             inputs: Vec::new(),
             files: None,
+            kustomizations: build.sources.iter().flat_map(kustomizations).collect(),
         };
         let Some((rendered, value)) = build.found() else {
             if is_required && !build.gaps().is_empty() {
                 return Err(self.checkout.not_found(&build, &earlier.object));
             }
-            earlier.files = (!is_required).then(BTreeSet::new);
+            let sources = build.sources.iter().filter(|_| is_required);
+            earlier.files = Some(sources.flat_map(all_inputs).collect());
             return Ok(earlier);
         };
         earlier.value = Some(value.clone());
@@ -383,13 +391,8 @@ impl Walk<'_> {
             return Ok(earlier);
         };
         let tree = &rendered.tree;
-        let patches = tree.patches.iter().filter_map(|patch| patch.file.clone());
-        let files = patches.chain(tree.transformers.iter().map(|(file, _)| file.clone()));
-        earlier.files = Some(
-            files
-                .chain(manifests.iter().map(|own| own.file.clone()))
-                .collect(),
-        );
+        let files = manifests.iter().map(|manifest| manifest.file.clone());
+        earlier.files = Some(files.chain(tree.modifiers()).collect());
         if let Some(manifest) = manifests.first().filter(|own| own.item.is_none()) {
             let listing = tree
                 .listings
@@ -455,16 +458,42 @@ impl Walk<'_> {
     }
 }
 
+/// The files in `paths` that the directory of the source does not contain.
+fn outside(
+    rendered: &Rendered<'_>,
+    paths: impl Iterator<Item = String>,
+) -> impl Iterator<Item = String> {
+    let directory = Path::new(&rendered.source.path);
+    paths.filter(move |path| !Path::new(path).starts_with(directory))
+}
+
+/// The paths that may have contained an object which the source lacks now.
+fn all_inputs(rendered: &Rendered<'_>) -> impl Iterator<Item = String> {
+    let tree = &rendered.tree;
+    let files = tree.manifests.iter().cloned().chain(tree.modifiers());
+    outside(rendered, files).chain([format!("./{}", rendered.source.path)])
+}
+
+/// Any kustomization of a source can affect an object, for example as the source of a replacement.
+fn kustomizations(rendered: &Rendered<'_>) -> impl Iterator<Item = String> {
+    let pattern = child(&globset::escape(&rendered.source.path), "**/kustomization*");
+    outside(rendered, rendered.tree.included.iter().cloned())
+        .map(|file| format!(":(literal){file}"))
+        .chain([format!(":(glob,icase){pattern}")])
+}
+
 /// Limits the search to the commits that can have changed `state`, because each one costs a build.
 fn pathspecs(state: &State) -> Vec<String> {
-    let files: Option<Vec<_>> = state.0.iter().map(|own| own.files.as_ref()).collect();
-    files.map_or_else(Vec::new, |files| {
-        let files = files
-            .into_iter()
-            .flatten()
-            .map(|file| format!(":(literal){file}"));
-        files
-            .chain([":(glob,icase)**/kustomization*".to_owned()])
-            .collect()
-    })
+    let mut paths = BTreeSet::from([":(glob)**/.sourceignore".to_owned()]);
+    for earlier in &state.0 {
+        let Some(files) = &earlier.files else {
+            return Vec::new();
+        };
+        paths.extend(files.iter().map(|file| format!(":(literal){file}")));
+        paths.extend(earlier.kustomizations.iter().cloned());
+    }
+    if paths.iter().map(String::len).sum::<usize>() > PATHSPEC_BYTES {
+        return Vec::new();
+    }
+    paths.into_iter().collect()
 }

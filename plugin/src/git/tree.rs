@@ -93,6 +93,8 @@ pub(super) struct Tree {
     pub root: Option<String>,
     /// The kustomizations that are replaced for the duration of a build.
     pub rewritten: BTreeMap<String, Value>,
+    /// The kustomizations that the outermost one includes, directly or through others.
+    pub included: BTreeSet<String>,
     pub manifests: BTreeSet<String>,
     pub listings: Vec<Listing>,
     /// In the order in which they are applied.
@@ -107,7 +109,6 @@ struct Walk<'w> {
     index: &'w Index,
     /// The kinds that must be rendered completely.
     kinds: &'w [&'w str],
-    visited: BTreeSet<String>,
     tree: Tree,
 }
 
@@ -154,17 +155,21 @@ impl Tree {
         let fields = walk.parse(file)?;
         walk.finish(file, fields, usize::MAX)
     }
+
+    /// The files of all patches and transformers.
+    pub fn modifiers(&self) -> impl Iterator<Item = String> {
+        let patches = self.patches.iter().filter_map(|patch| patch.file.clone());
+        patches.chain(self.transformers.iter().map(|(file, _)| file.clone()))
+    }
 }
 
 impl<'w> Walk<'w> {
     fn new(folder: &'w Path, index: &'w Index, kinds: &'w [&'w str]) -> Self {
-        let (visited, tree) = Default::default();
         Self {
             folder,
             index,
             kinds,
-            visited,
-            tree,
+            tree: Tree::default(),
         }
     }
 
@@ -243,7 +248,7 @@ impl<'w> Walk<'w> {
                 format_args!("more than {DEPTH} kustomizations are nested"),
             ));
         }
-        if self.visited.insert(file.to_owned()) {
+        if self.tree.included.insert(file.to_owned()) {
             let original = self.parse(file)?;
             let mut fields = original.clone();
             self.kustomization(file, &mut fields, usize::MAX, depth)?;

@@ -207,3 +207,64 @@ async fn the_search_starts_at_the_synced_revision() {
         (synced[0].clone(), String::new())
     );
 }
+
+#[tokio::test]
+async fn updates_of_other_applications_cost_no_build() {
+    let (old, new) = (patch("tune", "1"), patch("tune", "2"));
+    let application = "other/kustomization.yaml";
+    let release = |tag| format!("resources: []\nimages: [{{name: web, newTag: '{tag}'}}]\n");
+    // The last change either creates or edits the patch.
+    for first in [None, Some(old.as_str())] {
+        let history = History::new(&[&[("apps/m.yaml", Some(&machine("m")))]]).await;
+        if first.is_some() {
+            history.commit(&[(FILE, first)]);
+        }
+        for tag in 1..20 {
+            history.commit(&[(application, Some(&release(tag)))]);
+            if tag == 10 {
+                history.commit(&[(FILE, Some(&new))]);
+            }
+        }
+        let (past, checkout) = history.undo(&[]).await.unwrap();
+        assert_eq!(checkout.read(FILE).ok().as_deref(), first);
+        assert!(!past.is_undo);
+        let log = checkout.run(&["reflog", "HEAD"]).await.unwrap();
+        // The last checkout returns to the head of the branch.
+        let builds = log.matches("reset: moving to").count() - 1;
+        assert!((2..=5).contains(&builds), "{log}");
+    }
+}
+
+#[tokio::test]
+async fn an_edit_of_any_kustomization_that_modifies_the_patch_is_its_last_change() {
+    let priority = |value| {
+        format!(
+            "patches:\n  - target: {{kind: TalosConfigPatch}}\n    patch: |\n      - {{op: add, path: /spec/priority, value: {value}}}\n"
+        )
+    };
+    let component = "apiVersion: kustomize.config.k8s.io/v1alpha1\nkind: Component\ncommonAnnotations: {a: b}\n";
+    let kustomizations = [
+        (ROOT, "resources: [../middle]\ncomponents: [../part]\n"),
+        ("middle/kustomization.yaml", "resources: [../base]\n"),
+        ("base/kustomization.yaml", "resources: [tune.yaml]\n"),
+        ("part/kustomization.yaml", component),
+    ];
+    for (file, text) in kustomizations {
+        let history = History::new(&[
+            &kustomizations.map(|(file, text)| (file, Some(text))),
+            &[("base/tune.yaml", Some(&patch("tune", "1")))],
+            &[(file, Some(&format!("{text}{}", priority(7))))],
+            &[("README.md", Some("Changed.\n"))],
+        ])
+        .await;
+        let object = Object {
+            kind: "TalosConfigPatch".to_owned(),
+            ..object("tune")
+        };
+        let sources = [source("apps", super::Files::Generated)];
+        let checkout = history.checkout().await;
+        let past = checkout.last_change(&sources, &object, &[]).await.unwrap();
+        let priorities = [past.before, past.after].map(|p| p.unwrap()["spec"]["priority"].as_u64());
+        assert_eq!(priorities, [None, Some(7)], "{file}");
+    }
+}
