@@ -241,14 +241,14 @@ impl Session {
         &self,
         path: &str,
         query: &str,
-        keep: impl Fn(D) -> Option<T>,
+        mut keep: impl FnMut(D) -> Option<T>,
     ) -> Result<Vec<T>, Error> {
         let mut items: Vec<T> = Vec::new();
         let mut next = String::new();
         loop {
             let url = format!("{path}?limit=500{query}{next}");
             let page: Page<D> = self.fetch("list", &url).await?;
-            items.extend(page.items.into_iter().filter_map(&keep));
+            items.extend(page.items.into_iter().filter_map(&mut keep));
             match page.metadata.continue_.filter(|token| !token.is_empty()) {
                 Some(token) => next = format!("&continue={}", encode(&token)),
                 None => return Ok(items),

@@ -95,7 +95,7 @@ pub async fn plan_in(
     let reader = session.reader();
     let node = node_of(machine);
     let (seen, kept) = tokio::join!(
-        node_pods(session, node.as_deref()),
+        node_pods(session, snapshot, node.as_deref()),
         // Only a removal can lose data.
         kept(
             &reader,
@@ -459,7 +459,11 @@ async fn immovable(reader: &DirectReader, seen: &Seen) -> BTreeMap<String, Strin
 }
 
 /// Lists the Node's pods and their PodDisruptionBudgets. Missing permissions are noted, not fatal.
-async fn node_pods(session: &Session, node: Option<&str>) -> Result<(Seen, Vec<String>), Error> {
+async fn node_pods(
+    session: &Session,
+    snapshot: &Snapshot,
+    node: Option<&str>,
+) -> Result<(Seen, Vec<String>), Error> {
     let Some(node) = node else {
         return Ok((
             Seen::default(),
@@ -470,17 +474,16 @@ async fn node_pods(session: &Session, node: Option<&str>) -> Result<(Seen, Vec<S
         "&fieldSelector={}",
         encode(&format!("spec.nodeName={node}"))
     );
-    let pods = session.list::<Pod>("/api/v1/pods", &selector).await;
-    let covers = |budget: &PodDisruptionBudget| {
+    let (pods, budgets) = tokio::join!(
+        session.list::<Pod>("/api/v1/pods", &selector),
+        snapshot.budgets(session)
+    );
+    let covers = |budget: &&PodDisruptionBudget| {
         pods.iter()
             .flatten()
-            .any(|pod| !budgets_of(pod, std::slice::from_ref(budget)).is_empty())
+            .any(|pod| !budgets_of(pod, std::slice::from_ref(*budget)).is_empty())
     };
-    let budgets = session
-        .select("/apis/policy/v1/poddisruptionbudgets", "", |budget| {
-            covers(&budget).then_some(budget)
-        })
-        .await;
+    let budgets = budgets.map(|all| all.iter().filter(covers).cloned().collect());
     let mut unseen = Vec::new();
     let mut allowed = |found: Error, what: &str, resource: &str| {
         if found.is_forbidden() {

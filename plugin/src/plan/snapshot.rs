@@ -7,6 +7,7 @@ use ichor_rollout::Fact;
 use ichor_rules::nodes::NodeSummary;
 use ichor_storage::Recovery;
 use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use tokio::sync::OnceCell;
 
 use super::judge::Lock;
@@ -26,6 +27,7 @@ pub struct Snapshot {
     /// The cluster lock.
     pub lock: Lock,
     nodes: OnceCell<Option<Vec<NodeSummary>>>,
+    budgets: OnceCell<Vec<PodDisruptionBudget>>,
     storage: OnceCell<Result<Recovery, Unchecked>>,
 }
 
@@ -51,6 +53,7 @@ impl Snapshot {
             },
             lock: lock?,
             nodes: OnceCell::new(),
+            budgets: OnceCell::new(),
             storage: OnceCell::new(),
         })
     }
@@ -58,6 +61,15 @@ impl Snapshot {
     pub(super) async fn nodes(&self, session: &Session) -> Option<&[NodeSummary]> {
         let read = || super::nodes::read(session, self.cluster.as_ref());
         self.nodes.get_or_init(read).await.as_deref()
+    }
+
+    /// The PodDisruptionBudgets of all namespaces.
+    pub(super) async fn budgets(
+        &self,
+        session: &Session,
+    ) -> Result<&Vec<PodDisruptionBudget>, Error> {
+        let read = || session.list("/apis/policy/v1/poddisruptionbudgets", "");
+        self.budgets.get_or_try_init(read).await
     }
 
     pub(super) async fn storage(

@@ -188,3 +188,14 @@ fn doctor_warns_only_if_tuppr_has_an_upgrade_object() {
     let checks = cluster.json(4, "doctor --timeout=0");
     assert_eq!(item(&checks, "check", "tuppr")["state"], "Wrong");
 }
+
+#[test]
+fn the_plan_lists_the_disruption_budgets_once_for_all_machines() {
+    let cluster = cluster();
+    cluster.patch_spec(DEMO, json!({"upgrades": {"backup": "Skip"}}));
+    assert_eq!(
+        cluster.json(0, &format!("plan upgrade {BOTH}"))["reboots"],
+        5
+    );
+    assert_eq!(cluster.sent("/poddisruptionbudgets").len(), 1);
+}

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine, names};
-use ichor_k8s::reader::ReadError;
 use ichor_rules::drain::workloads::{Interruptions, is_primary, node_of, outline};
 use ichor_rules::drain::{Disposition, DrainContext, DrainPolicy, classify};
 use ichor_rules::membership::may_be_member;
@@ -14,6 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::client::resources::name_of;
 use crate::client::session::Session;
 use crate::plan::upgrade::{ApiInterruption, Preview};
+use crate::ui::error::Error;
 
 pub async fn describe(
     session: &Session,
@@ -56,7 +56,7 @@ async fn describe_drains(
     preview: &mut Preview,
     cluster: &TalosCluster,
     machines: &[TalosMachine],
-) -> Result<(), ReadError> {
+) -> Result<(), Error> {
     let by_name: BTreeMap<_, _> = machines.iter().map(|m| (name_of(&m.metadata), m)).collect();
     let mut drained = BTreeSet::from_iter(preview.plan.staged_reboots.clone());
     for hop in preview
@@ -91,7 +91,7 @@ async fn describe_drains(
         interruptions.add(&pod, is_evicted(&pod));
         is_primary(&pod).then(|| outline(pod))
     };
-    let primaries = session.reader().select(None, keep).await?;
+    let primaries = session.select("/api/v1/pods", "", keep).await?;
     sort(preview, cluster, machines, &primaries);
     preview.interruptions = interruptions.finish();
     Ok(())
