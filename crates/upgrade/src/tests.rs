@@ -470,8 +470,13 @@ proptest! {
         let has_old_etcd = talos == 14 && running.iter().step_by(2).any(|cp| (cp.0, cp.1) == (13, 0));
         let is_possible = !has_old_etcd && supports(talos, base + raise) && running.iter().step_by(2).all(|cp| cp.0 <= talos);
         let ahead = running.iter().skip(1).step_by(2).filter(|worker| worker.0 > talos).count();
-        prop_assert!(!is_possible || first.blocked_workers.len() == ahead, "{:?}", first);
-        prop_assert_eq!(first.blockers.is_empty(), is_possible, "{:?}", first);
+        if is_possible {
+            // Workers that are ahead block the plan once no other machine has work.
+            let expected = if first.hops.is_empty() { (ahead, 0) } else { (0, ahead) };
+            prop_assert_eq!((first.blockers.len(), first.blocked_workers.len()), expected, "{:?}", first);
+        } else {
+            prop_assert!(!first.blockers.is_empty(), "{:?}", first);
+        }
         for (index, hop) in first.hops.iter().enumerate().filter(|_| is_possible) {
             if hop.component == Component::Kubernetes {
                 prop_assert_eq!(check_kubernetes(&machines, &hop.to), Ok(()));

@@ -204,10 +204,11 @@ fn the_canary_of_the_other_role_unstages_the_value() {
         world.create_patch("same", "cp-2", &patch);
         clock::minutes(2).await;
         assert!(has_value(world, "cp-2"));
-        world
-            .types("kubectl ichor reboot worker-1 --allow-downtime")
-            .await;
-        world.reach("call-Reboot", "worker-1").await;
+        // The agent can send the reboot before the command returns.
+        tokio::join!(
+            world.reach("call-Reboot", "worker-1"),
+            world.types("kubectl ichor reboot worker-1 --allow-downtime")
+        );
         world.cut_power("worker-1").await;
         world
             .until(15, "the value is unstaged", || !has_value(world, "cp-2"))
