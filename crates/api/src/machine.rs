@@ -1,11 +1,20 @@
 //! The TalosMachine resource: one machine, its identity and the progress of work on it.
 
+mod configuration;
+mod drain;
+mod removal;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+pub use self::configuration::{
+    BootChange, BootFailure, ConfigurationEntry, EntryState, PreviousValue,
+};
+pub use self::drain::{BudgetStatus, DrainPodStatus, DrainStatus};
+pub use self::removal::{RemovalStatus, RemovalStepStatus};
 use crate::common::{Condition, ConditionStatus, DrainOptions};
 use crate::conditions::{
     CONFIG_APPLIED, CONTROL_PLANE_READY, IntentStep, MachineReadyReason, READY, RemovalStep,
@@ -345,143 +354,6 @@ impl Intent {
     }
 }
 
-/// The start and end of one removal step.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RemovalStepStatus {
-    /// The name of the step.
-    pub name: String,
-    /// When the step first started.
-    pub started_at: Time,
-    /// When the step finished.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub finished_at: Option<Time>,
-}
-
-/// The progress of the machine's removal.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RemovalStatus {
-    /// The current step: `Lock`, `Check`, `Drain`, `LeaveEtcd`, `Reset`, `Confirm` or `Finish`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub step: Option<String>,
-    /// The steps that have started.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".into()]))]
-    pub steps: Vec<RemovalStepStatus>,
-    /// The partitions that the agent asked Talos to wipe.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub wiped: Vec<String>,
-    /// Whether the machine was seen in maintenance mode after the reset.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub confirmed: Option<bool>,
-    /// The boot ID when the machine left etcd. After a reboot, Talos rejoins etcd automatically.
-    #[serde(
-        default,
-        rename = "leaveBootID",
-        skip_serializing_if = "Option::is_none"
-    )]
-    pub leave_boot_id: Option<String>,
-    /// The ID of the etcd member that left, as 16 hex digits.
-    #[serde(
-        default,
-        rename = "leftMemberID",
-        skip_serializing_if = "Option::is_none"
-    )]
-    pub left_member_id: Option<String>,
-    /// Whether the machine failed to leave etcd, so that the agent removes its member through another control plane.
-    #[serde(
-        default,
-        rename = "leaveByID",
-        skip_serializing_if = "std::ops::Not::not"
-    )]
-    pub leave_by_id: bool,
-    /// Whether the machine is being removed without a wipe.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub not_wiped: bool,
-    /// When the machine will be considered dead if it stays unreachable.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub dead_at: Option<Time>,
-    /// Since when a safety rule has blocked the removal. The removal is held when this lasts too long.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub blocked_since: Option<Time>,
-    /// Set while the removal needs confirmation. To continue, set the annotation `ichor.maesh.dev/continue-removal` to this token, or run `kubectl ichor remove` again.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hold: Option<String>,
-    /// The user who waived the last-worker rule with the RBAC verb `override`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_worker_waived_by: Option<String>,
-    /// The authenticated user who deleted the TalosMachine, if known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub requested_by: Option<String>,
-}
-
-/// The PodDisruptionBudget that blocks the pod's eviction.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct BudgetStatus {
-    /// The name of the PodDisruptionBudget, in the pod's namespace.
-    pub name: String,
-    /// The number of disruptions that are currently allowed.
-    #[serde(default)]
-    pub allowed: i32,
-    /// The current number of healthy pods.
-    #[serde(default)]
-    pub current: i32,
-    /// The required number of healthy pods.
-    #[serde(default)]
-    pub desired: i32,
-}
-
-/// A pod that remains on a draining Node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct DrainPodStatus {
-    /// The namespace of the pod.
-    pub namespace: String,
-    /// The name of the pod.
-    pub name: String,
-    /// When the drain started waiting for the pod. Absent if the pod has kept the drain from starting.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since: Option<Time>,
-    /// Why the pod remains, such as `Budget` (a PodDisruptionBudget), `LastReplica`, `NotMigratable`, `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled` or `Error`.
-    #[schemars(with = "String")]
-    pub reason: crate::reason::Reason,
-    /// The PodDisruptionBudget that blocks the pod's eviction.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub budget: Option<BudgetStatus>,
-    /// A human-readable explanation of the reason.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub message: String,
-}
-
-/// The progress of the Node's drain.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct DrainStatus {
-    /// The number of pods to evict when the drain started.
-    #[serde(default)]
-    pub total: i32,
-    /// The number of pods that have left the Node.
-    #[serde(default)]
-    pub evicted: i32,
-    /// The number of pods that remain.
-    #[serde(default)]
-    pub remaining: i32,
-    /// When the drain started.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub started_at: Option<Time>,
-    /// When the agent last checked the remaining pods.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_pass_at: Option<Time>,
-    /// The version of the rules with which the work began. Only the migration reads this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rules_version: Option<i32>,
-    /// The first 20 remaining pods, sorted by namespace and name.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub pods: Vec<DrainPodStatus>,
-}
-
 /// Unverified information from the machine at `spec.address`. Set only while that machine is in maintenance mode.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -629,153 +501,6 @@ pub struct RejoinCheck {
     /// Why the check failed, and how to fix the cause. After a pass, what was not checked.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-}
-
-/// The state of a configuration entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum EntryState {
-    /// The value is being applied, or the machine has not been healthy since.
-    Sending,
-    /// The value is on trial. Talos reverts it unless the machine stays healthy.
-    Tried,
-    /// The value was tried and reverted.
-    Failed,
-    /// The machine runs with the value.
-    Applied,
-    /// The value takes effect at the next boot.
-    Staged,
-    /// The value was changed outside Ichor.
-    Conflict,
-    /// No patch sets the entry any longer, and it is being reverted.
-    TakenBack,
-    /// A value of a newer release.
-    #[serde(other)]
-    #[schemars(skip)]
-    Unknown,
-}
-
-/// An entry of a machine's configuration that TalosConfigPatches have set.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct ConfigurationEntry {
-    /// The path of the field, or of the map that contains the entry, such as `machine.sysctls`, or the kind of a document.
-    pub map: String,
-    /// The map key or document name. Empty for other entries.
-    pub key: String,
-    /// The value that the patches specify. If several patches are merged, it lists the value of each. Values from Secrets are encrypted, and strings over 1 KiB are replaced by their hash.
-    pub value: String,
-    /// The value to restore when no patch sets the entry. Absent if the entry did not exist. Secret values are encrypted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub before: Option<String>,
-    /// Earlier values from patches that the machine may still have. They are not reported as drift.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub replaces: Vec<String>,
-    /// In the state `Conflict`, the value that was set outside Ichor. Absent if the entry was removed outside Ichor.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub found: Option<String>,
-    /// The name of the TalosConfigPatch that sets the entry.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub patch: String,
-    /// The state of the entry: being applied (`Sending`), on trial (`Tried`), reverted after a failure (`Failed`), in effect (`Applied`), waiting for a reboot (`Staged`), changed outside Ichor (`Conflict`) or being reverted (`TakenBack`).
-    pub state: EntryState,
-    /// The boot ID when the change was staged. The change takes effect at the following boot.
-    #[serde(default, rename = "bootID", skip_serializing_if = "Option::is_none")]
-    pub boot_id: Option<String>,
-    /// The last working value. Set until the machine has booted healthy with a boot-time change.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub previous: Option<PreviousValue>,
-    /// The format of this entry. Absent in the first format. An agent that finds a newer format sends no configuration to the machine.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<i32>,
-    /// The patches with `spec.adopt` that took over a value that the machine already had. Their values stay when they are deleted.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub adopted_by: Vec<String>,
-    /// The patches that began to set the entry after another patch had adopted it. If they have `spec.adopt`, they replace that patch's values when it is deleted.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub successors: Vec<String>,
-    /// Encrypted copies of the long strings that are needed to restore `before` or `previous`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub saved: Vec<String>,
-    /// Whether the entry keeps the merge rules of the first format, because the current rules would have changed the machine.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub legacy_merge: bool,
-    /// Whether the machine already had the value. Such a value does not prove that a machine can boot with it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub preexisting: bool,
-    /// The kinds and fields in the value that Ichor did not know. If a later release knows them, the machine keeps its value until the patch changes.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unknown: Vec<String>,
-    /// Whether the machine is the first of its role with these unknown settings, and has yet to boot healthy with them.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub canary: bool,
-}
-
-/// The value to which a boot-time change is reverted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct PreviousValue {
-    /// The value. Absent if no patch set the entry.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub value: Option<String>,
-    /// The TalosConfigPatch that set the value.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub patch: String,
-    /// Whether the machine has booted with another value, so that a revert requires a reboot.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub superseded: bool,
-}
-
-/// A configuration change that takes effect at boot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct BootChange {
-    /// The field path or document kind.
-    pub map: String,
-    /// The key, list item or document name.
-    pub key: String,
-    /// The new value. Absent if the entry is removed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub value: Option<String>,
-}
-
-/// A boot that left the machine unhealthy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct BootFailure {
-    /// The changes that took effect in the failed boot.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub changes: Vec<BootChange>,
-    /// The ID of the failed boot. To retry the changes, set the annotation `ichor.maesh.dev/resume` to this value.
-    #[serde(rename = "bootID")]
-    pub boot_id: String,
-    /// The health check that failed.
-    pub cause: String,
-    /// The TalosOperation that reboots the machine with its previous values.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub operation: Option<String>,
-    /// Whether the machine has booted with its previous values.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub reverted: bool,
-}
-
-impl ConfigurationEntry {
-    /// Whether the entry was sent or reverted, and the machine has not been seen healthy since.
-    pub fn is_open(&self) -> bool {
-        matches!(self.state, EntryState::Sending | EntryState::Tried)
-            || (self.state == EntryState::TakenBack && self.boot_id.is_none())
-    }
-
-    /// Whether the entry is a whole document. `map` is then its kind, and `key` its name.
-    pub fn is_document(&self) -> bool {
-        self.map.starts_with(char::is_uppercase)
-    }
-
-    /// Whether the intended value has not been observed in effect yet.
-    pub fn is_on_its_way(&self) -> bool {
-        !matches!(self.state, EntryState::Applied | EntryState::Conflict)
-    }
-
-    /// Whether both entries have the same `map` and `key`.
-    pub fn is_of(&self, other: &Self) -> bool {
-        (&self.map, &self.key) == (&other.map, &other.key)
-    }
 }
 
 impl TalosMachineStatus {
