@@ -68,6 +68,7 @@ fn import(machines: &[Machine]) -> Result<Manifests, String> {
         .iter()
         .map(|own| (own.name.into(), own.name.into()));
     let options = Options {
+        default_cluster: None,
         files: &[],
         rendered: Some(input.path()),
         bases: true,

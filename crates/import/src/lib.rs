@@ -75,6 +75,8 @@ pub struct Options<'a> {
     pub bases: bool,
     /// The name of the TalosCluster. Defaults to the name in the input.
     pub cluster: Option<&'a str>,
+    /// The name to use if neither `cluster` nor the input names a cluster.
+    pub default_cluster: Option<&'a str>,
     /// The role that plain patch files target.
     pub role: Option<MachineRole>,
     /// The TalosMachines that plain patch files target.
@@ -183,6 +185,7 @@ pub fn convert<'a>(
         .cluster
         .map(str::to_owned)
         .or_else(|| project.cluster.as_deref().map(naming::cluster))
+        .or(options.default_cluster.map(str::to_owned))
         .ok_or(Error::NoCluster)?;
     let mut machines = naming::machines(&mut project, options.rename);
     for (host, machine) in options.rename {

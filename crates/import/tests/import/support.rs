@@ -43,6 +43,7 @@ impl Files {
 
 pub fn options<'a>() -> Options<'a> {
     Options {
+        default_cluster: None,
         files: &[],
         rendered: None,
         bases: false,

@@ -51,7 +51,7 @@ pub struct ImportArgs {
     pub output_dir: Option<PathBuf>,
     /// The TalosCluster to target
     ///
-    /// Defaults to the cluster name in the input
+    /// Defaults to the cluster name in the input, or else to the cluster of the patches in --output-dir
     #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
     pub of: Option<String>,
     /// The role that plain patch files target
@@ -121,6 +121,7 @@ pub fn run(
         rendered: args.rendered.as_deref(),
         bases: args.base_dir.is_some(),
         cluster: args.of.as_deref(),
+        default_cluster: existing.and_then(Existing::cluster),
         role: args.role,
         machines: &args.machine,
         rename: &args.rename,

@@ -444,6 +444,7 @@ impl Cluster {
         });
         let (running, env) = (files.path().join("running"), Env::new());
         let options = Options {
+            default_cluster: None,
             files: &[],
             rendered: Some(&running),
             bases: true,

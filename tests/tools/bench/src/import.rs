@@ -25,6 +25,7 @@ fn cpu_seconds(machines: usize) -> std::result::Result<f64, Box<dyn std::error::
         std::fs::write(directory.path().join(format!("m-{number}.yaml")), text)?;
     }
     let options = Options {
+        default_cluster: None,
         files: &[],
         rendered: Some(directory.path()),
         bases: true,

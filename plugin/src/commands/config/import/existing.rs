@@ -72,6 +72,16 @@ impl Existing {
             .collect()
     }
 
+    /// The cluster of the directory's patches, if they all have the same cluster.
+    pub fn cluster(&self) -> Option<&str> {
+        let patches = self.objects.iter().map(|(_, object)| object);
+        let mut names = patches
+            .filter(|object| object["kind"] == "TalosConfigPatch")
+            .map(|patch| text(patch, "/spec/clusterRef/name"));
+        let first = names.next().filter(|name| !name.is_empty())?;
+        names.all(|name| name == first).then_some(first)
+    }
+
     /// The priority that follows those of earlier imports, which are negative.
     pub fn next_priority(&self) -> Option<i32> {
         let priorities = self
