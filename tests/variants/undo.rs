@@ -159,6 +159,12 @@ impl Case<'_> {
             let preview = self.undo(&flags).await;
             let setting = format!("user.{}", self.name);
             assert!(phase == Phase::Waiting || preview.contains(&setting));
+            if let (Some(before), Some(after)) = (before, after) {
+                for (sign, value) in [('-', after), ('+', before)] {
+                    let line = format!("{sign}    {setting}: {}-{value}", self.name);
+                    assert!(preview.contains(&line), "{line}");
+                }
+            }
             let repeated = self.undo(&flags).await;
             let is_restored = repeated.contains("already has its earlier state");
             assert_eq!(is_restored, way == Way::Override);

@@ -7,7 +7,7 @@
 pub mod addition;
 pub mod admission;
 pub mod content;
-mod diff;
+pub mod diff;
 pub mod failure;
 pub mod flow;
 pub mod gather;

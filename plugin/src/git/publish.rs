@@ -25,6 +25,8 @@ pub struct Description {
     pub body: String,
     /// Whether the change has already been applied to the cluster.
     pub overridden: bool,
+    /// Whether the change undoes another. No open pull request holds an undo back.
+    pub is_undo: bool,
 }
 
 /// The result of proposing a change.
@@ -344,13 +346,12 @@ fn edits(diff: &str) -> impl Iterator<Item = &str> {
 
 /// Two pull requests for one list would conflict, or the second would undo the first.
 fn check_list_is_free(other: &PullRequest, proposal: Proposal<'_>) -> Result<(), Error> {
+    let is_urgent = proposal.description.overridden || proposal.description.is_undo;
     match proposal.list() {
-        Some(list) if !proposal.description.overridden && lists(other, &format!("{list}`")) => {
-            Err(Error::Failed {
-                what: format!("the open pull request {} already changes {list}", other.url),
-                next: "Merge or close it, then run the command again after the sync.".to_owned(),
-            })
-        }
+        Some(list) if !is_urgent && lists(other, &format!("{list}`")) => Err(Error::Failed {
+            what: format!("the open pull request {} already changes {list}", other.url),
+            next: "Merge or close it, then run the command again after the sync.".to_owned(),
+        }),
         _ => Ok(()),
     }
 }

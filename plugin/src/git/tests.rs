@@ -432,6 +432,7 @@ async fn pull_requests_are_opened_found_and_renamed_on_each_provider() {
                 .await
                 .unwrap();
             let description = Description {
+                is_undo: false,
                 verb: "approve",
                 title: "approve m1".to_owned(),
                 body: "Why.".to_owned(),

@@ -7,7 +7,7 @@ use ichor_api::history::ChangeRecord;
 use ichor_api::{TalosConfigPatch, TalosConfigPatchSpec, names};
 use ichor_diagnosis::advice::is_unedited;
 use ichor_diagnosis::findings::patch::pending;
-use ichor_machine_config::{ParsedPatch, on_record};
+use ichor_machine_config::{ParsedPatch, Sensitivity, on_record};
 use ichor_text::{abridged, printable};
 use serde_json::Value;
 
@@ -16,12 +16,14 @@ use super::{Done, Options, Scene};
 use crate::actions::patch::parsed_patches;
 use crate::actions::predict::{check, predict};
 use crate::actions::start::WithPatch;
+use crate::actions::write::diff;
 use crate::actions::write::flow::Call;
 use crate::client::resources::name_of;
 use crate::client::session::{DryRun, Session};
 use crate::git::{Change, Past, Work};
 use crate::plan::write::Action;
 use crate::ui::error::{Error, exit, ichor};
+use crate::ui::format::escaped;
 use crate::ui::interrupt;
 use crate::ui::io::Io;
 use crate::view::config::plan;
@@ -127,6 +129,28 @@ fn is_opaque(past: &Past) -> bool {
     let mut manifests = past.before.iter().chain(&past.after);
     past.has_variables
         || manifests.any(|own| own["sops"].is_object() || own["spec"]["patchFrom"].is_object())
+}
+
+/// The lines of `spec.patch` that the undo of an edit removes and adds. A patch shows no lines
+/// if any of its settings is unknown or can hold credentials.
+fn restored_lines(past: &Past) -> Vec<String> {
+    let specs = [&past.after, &past.before].map(|manifest| spec_of(manifest.as_ref()));
+    match specs {
+        [Some(now), Some(earlier)] if !is_opaque(past) => public_edits(&now.patch, &earlier.patch),
+        _ => Vec::new(),
+    }
+}
+
+fn public_edits(old: &str, new: &str) -> Vec<String> {
+    let is_public = |text: &str| {
+        ichor_machine_config::read(text).is_ok_and(|(entries, errors)| {
+            let mut all = entries.keys().map(|entry| entries.sensitivity(entry));
+            errors.is_empty() && all.all(|sensitivity| sensitivity == Sensitivity::Public)
+        })
+    };
+    let edits = (is_public(old) && is_public(new)).then(|| diff::without_context(old, new));
+    let lines = edits.iter().flat_map(|edits| edits.lines());
+    escaped(lines.map(|line| format!("  {line}")))
 }
 
 impl Run<'_> {
@@ -309,6 +333,7 @@ impl Run<'_> {
                 }
             },
         ]);
+        io.out_lines(past.map(restored_lines).unwrap_or_default());
         let is_hidden = before.is_some() && past.is_some_and(is_opaque);
         if let Some(proposed) = proposed.filter(|own| !is_hidden || own.entries.is_ok()) {
             report.patches.push(match before {
@@ -485,3 +510,31 @@ impl Run<'_> {
 
 /// The seconds by which the clocks of a committer and of the cluster may differ.
 const CLOCKS: i64 = 120;
+
+#[cfg(test)]
+mod tests {
+    use super::public_edits;
+
+    #[test]
+    fn only_the_lines_of_patches_without_credentials_are_shown() {
+        let pods =
+            |count| format!("machine:\n  kubelet:\n    extraConfig:\n      maxPods: {count}");
+        assert_eq!(
+            public_edits(&pods(7), &pods(200)),
+            [
+                "  @@ line 4 @@",
+                "  -      maxPods: 7",
+                "  +      maxPods: 200"
+            ]
+        );
+        for hidden in [
+            "machine: {registries: {config: {a.example: {auth: {username: a, password: b}}}}}",
+            "machine: {env: {TOKEN: b}}",
+            "machine: {files: [{path: /var/a, op: create, content: b}]}",
+            "{apiVersion: v1alpha1, kind: FutureConfig, token: b}",
+        ] {
+            assert_eq!(public_edits(&pods(7), hidden), [""; 0], "{hidden}");
+            assert_eq!(public_edits(hidden, &pods(7)), [""; 0], "{hidden}");
+        }
+    }
+}

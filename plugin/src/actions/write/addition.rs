@@ -123,6 +123,7 @@ impl Addition<'_> {
         ];
         paragraphs.extend(notes.iter().map(|note| escape(note)));
         Description {
+            is_undo: false,
             verb: "add",
             title: format!("add {object}"),
             body: paragraphs.join("\n\n"),

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fmt::Write as _;
 
 /// Returns the removed and added lines. Each group starts with its line number in `old`.
-pub(super) fn without_context(old: &str, new: &str) -> String {
+pub fn without_context(old: &str, new: &str) -> String {
     // How many more times each line occurs in the rest of `new` than in the rest of `old`.
     let mut surplus: HashMap<&str, isize> = HashMap::new();
     for (text, step) in [(old, -1), (new, 1)] {

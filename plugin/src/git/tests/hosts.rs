@@ -38,6 +38,7 @@ async fn propose(access: &Access, url: &str, work: Work) -> Result<Outcome, Erro
     let checkout = Checkout::open(access.clone(), url, None).await?;
     let prepared = checkout.prepare(&sources, &object, &work).await?;
     let description = Description {
+        is_undo: false,
         verb: "approve",
         title: "m1".to_owned(),
         body: String::new(),
@@ -247,4 +248,40 @@ async fn a_deletion_beside_a_chart_finds_its_open_pull_request() {
         .server
         .repository(|r| r.write("main", "apps/kustomization.yaml", Some(root)));
     opens_once(&access, &setup.url(), Work::Remove).await;
+}
+
+#[tokio::test]
+async fn an_open_pull_request_for_a_list_does_not_hold_an_undo_back() {
+    let (setup, access) = host(Kind::GitHub).await;
+    let (sources, object) = ([source("apps", Files::default())], object("m1"));
+    let propose = async |item: &str, is_undo| {
+        let change = Change {
+            path: &["metadata", "finalizers"],
+            value: serde_json::json!([item]),
+        };
+        let description = Description {
+            verb: "update",
+            title: "m1".to_owned(),
+            body: format!("- `{change}`"),
+            overridden: false,
+            is_undo,
+        };
+        let work = Work::Set(vec![change], None);
+        let checkout = Checkout::open(access.clone(), &setup.url(), None).await?;
+        let prepared = checkout.prepare(&sources, &object, &work).await?;
+        let proposal = Proposal {
+            prepared: &prepared,
+            sources: &sources,
+            object: &object,
+            work: &work,
+            description: &description,
+        };
+        checkout.propose(proposal).await
+    };
+    propose("a", false).await.unwrap();
+    let refused = propose("b", false).await.unwrap_err().to_string();
+    assert!(refused.contains("already changes"), "{refused}");
+    let undo = propose("b", true).await.unwrap();
+    assert!(matches!(undo.outcome, Outcome::Opened(r) if r.number == 2));
+    assert!(undo.warnings[0].contains("Close it"), "{:?}", undo.warnings);
 }

@@ -98,6 +98,7 @@ impl Run<'_> {
             "add"
         };
         let description = Description {
+            is_undo: true,
             verb,
             title: format!("{verb} {object}{UNDO}"),
             body: format!(

@@ -125,6 +125,7 @@ impl Run<'_> {
             _ => "",
         };
         Description {
+            is_undo: self.call.is_undo,
             verb,
             // The API server allows only DNS names for these objects and their namespaces.
             title: format!("{verb} {object}{step}"),
