@@ -1,5 +1,6 @@
 //! Moves each setting with two forms on configurations that Talos generated, completely and with each
-//! value left out. Talos' library must show the same values afterward, unless Ichor holds the move.
+//! value left out. Talos' library must show the same values afterward, unless Ichor holds the move
+//! and names each value that differs.
 
 use std::collections::BTreeMap;
 
@@ -260,8 +261,30 @@ fn lost(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) -> 
         .collect()
 }
 
+/// The ends of Ichor's paths for which Talos' library has another word. A switch stands for its section.
+const SYNONYMS: [(&str, &str); 4] = [
+    (".nameservers", "resolvers"),
+    (".scheduler.disabled", "enabled"),
+    (".kubePrism.enabled", "kubeprism"),
+    (".kubernetesTalosAPIAccess.enabled", "talosapiaccess"),
+];
+
+/// Whether the message `held` names the setting that Talos' library reads as `lost`.
+fn is_named(lost: &str, held: &str) -> bool {
+    let lost = lost.to_lowercase();
+    let lists = held.split("would drop ").skip(1);
+    let lists = lists.filter_map(|rest| rest.split(". Set the same").next());
+    lists.flat_map(|list| list.split(", ")).any(|path| {
+        let synonym = SYNONYMS.iter().find(|(end, _)| path.ends_with(end));
+        let last = path.rsplit('.').next().unwrap().to_lowercase();
+        let word = synonym.map_or(last.as_str(), |(_, word)| word);
+        lost.split('.')
+            .any(|step| step == word || (word.len() > 2 && step.contains(word)))
+    })
+}
+
 #[tokio::test]
-async fn a_move_keeps_every_effective_value_or_is_held() {
+async fn a_move_keeps_every_effective_value_or_names_each_loss() {
     let configurations = configurations().await;
     let mut cases = Vec::new();
     for (from, subject) in [0, 1]
@@ -306,7 +329,7 @@ async fn a_move_keeps_every_effective_value_or_is_held() {
                 lost.is_none() || !omitted.is_empty()
             }
             _ if omitted.is_empty() => held.is_empty() && lost == Some(Vec::new()),
-            Some(paths) => paths.is_empty() || !held.is_empty(),
+            Some(paths) => paths.iter().all(|path| is_named(path, held)),
             None => true,
         };
         wrong.extend((!is_right).then(|| format!("{fields} from form {from} without {omitted}: Talos loses {lost:?}, Ichor says {held:.200?}")));
