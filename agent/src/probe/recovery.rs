@@ -1,9 +1,11 @@
 //! Reads the facts on which a machine's standing is judged.
 
+use std::collections::BTreeMap;
+
 use ichor_api::machine::ConfigurationEntry;
 use ichor_api::recovery::Recovery;
 use ichor_api::rollout::AwaitedDaemonSet;
-use ichor_api::{TalosCluster, TalosMachine};
+use ichor_api::{TalosCluster, TalosMachine, TalosMachineStatus};
 use ichor_k8s::{DirectReader, conditions::pod_condition};
 use ichor_rollout::standing::{self, PodState, Step, Timing, is_lasting, is_same};
 use ichor_rollout::stored;
@@ -102,6 +104,32 @@ pub async fn baseline(
     }
     let unproven = standing::begin(machine.recovery(), step, node.as_ref(), &timing);
     Ok(stored::recovery(machine, unproven, followed, &timing.now))
+}
+
+/// Adds the new ones of `entries` to the possible causes of a loss, if they follow a step that is still
+/// open. Such a step, as the trial after a removal, shares the baseline of the first step.
+pub fn continue_change(
+    machine: &TalosMachine,
+    entries: &[ConfigurationEntry],
+    status: &mut TalosMachineStatus,
+) {
+    let sent = ichor_machine_config::on_record(machine);
+    let is_continued = sent.iter().any(ConfigurationEntry::is_open);
+    let Some(record) = status
+        .recovery
+        .as_mut()
+        .filter(|r| is_continued && !r.proven)
+    else {
+        return;
+    };
+    let new = entries.iter().filter(|entry| {
+        entry.is_open() && !sent.iter().any(|old| old.is_open() && old.is_of(entry))
+    });
+    let new: BTreeMap<_, _> = new.map(step_entry).collect();
+    standing::suspect(record, new.keys().cloned(), &stamp());
+    if let Some(workloads) = &mut record.workloads {
+        workloads.entries.extend(new);
+    }
 }
 
 /// An item of [`Step::entries`].

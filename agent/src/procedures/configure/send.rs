@@ -17,6 +17,7 @@ use super::state::State;
 use crate::engine::clearance::Clearance;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
+use crate::probe::recovery;
 use crate::probe::volumes;
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
@@ -58,6 +59,9 @@ impl Request for Reconfigure {
             status.recovery.clone_from(&observed.baseline);
         }
         if let Ok(plan) = &observed.snapshot.plan {
+            if observed.baseline.is_none() {
+                recovery::continue_change(&observed.machine, &plan.entries, status);
+            }
             status.configuration.clone_from(&plan.entries);
             volumes::invalidate(&observed.machine, status);
             if let Some(boot_id) = &observed.boot_id {
