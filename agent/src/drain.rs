@@ -34,7 +34,7 @@ pub use cordon::{Uncordon, uncordon};
 pub use event::{announce_blocked, blocked_note};
 pub use forecast::lasting_blocker;
 pub use pass::{delete_agent_pod, pass};
-pub use retry::is_released;
+pub use retry::{Blocker, blocker_now};
 pub use settle::settle;
 pub use volumes::volume_attachments;
 

@@ -856,6 +856,107 @@ spec:
                         - revision
                         type: object
                       type: array
+                    drain:
+                      description: >-
+                        The progress of the machine's running drain, without `lastPassAt` and
+                        `rulesVersion`. Lists at most five pods unless the drain is blocked.
+                      nullable: true
+                      properties:
+                        evicted:
+                          default: 0
+                          description: The number of pods that have left the Node.
+                          format: int32
+                          type: integer
+                        lastPassAt:
+                          description: When the agent last checked the remaining pods.
+                          format: date-time
+                          nullable: true
+                          type: string
+                        pods:
+                          description: The first 20 remaining pods, sorted by namespace and name.
+                          items:
+                            description: A pod that remains on a draining Node.
+                            properties:
+                              budget:
+                                description: The PodDisruptionBudget that blocks the pod's eviction.
+                                nullable: true
+                                properties:
+                                  allowed:
+                                    default: 0
+                                    description: The number of disruptions that are currently allowed.
+                                    format: int32
+                                    type: integer
+                                  current:
+                                    default: 0
+                                    description: The current number of healthy pods.
+                                    format: int32
+                                    type: integer
+                                  desired:
+                                    default: 0
+                                    description: The required number of healthy pods.
+                                    format: int32
+                                    type: integer
+                                  name:
+                                    description: The name of the PodDisruptionBudget, in the pod's namespace.
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                              message:
+                                description: A human-readable explanation of the reason.
+                                type: string
+                              name:
+                                description: The name of the pod.
+                                type: string
+                              namespace:
+                                description: The namespace of the pod.
+                                type: string
+                              reason:
+                                description: >-
+                                  Why the pod remains, such as `Budget` (a PodDisruptionBudget), `LastReplica`,
+                                  `NotMigratable`, `Terminating`, `Finalizer`, `Unmanaged`, `EmptyDir`, `Throttled`
+                                  or `Error`.
+                                type: string
+                              since:
+                                description: >-
+                                  When the drain started waiting for the pod. Absent if the pod has kept the
+                                  drain from starting.
+                                format: date-time
+                                nullable: true
+                                type: string
+                            required:
+                            - name
+                            - namespace
+                            - reason
+                            type: object
+                          type: array
+                        remaining:
+                          default: 0
+                          description: The number of pods that remain.
+                          format: int32
+                          type: integer
+                        rulesVersion:
+                          description: >-
+                            The version of the rules with which the work began. Only the migration reads
+                            this field.
+                          format: int32
+                          nullable: true
+                          type: integer
+                        startedAt:
+                          description: When the drain started.
+                          format: date-time
+                          nullable: true
+                          type: string
+                        total:
+                          default: 0
+                          description: The number of pods to evict when the drain started.
+                          format: int32
+                          type: integer
+                      type: object
+                    earlierBootID:
+                      description: The boot that an earlier reboot of this machine in this operation ended.
+                      nullable: true
+                      type: string
                     finishedAt:
                       description: When work on this machine ended.
                       format: date-time
@@ -923,6 +1024,11 @@ spec:
                       format: date-time
                       nullable: true
                       type: string
+                    unblocked:
+                      description: >-
+                        Whether the drain has paused, and `blockingPod` could be evicted now or has
+                        left.
+                      type: boolean
                     workloads:
                       description: >-
                         The workloads that had Ready pods on this machine. Cleared once they are Ready

@@ -132,13 +132,13 @@ impl Plan {
         blocking.sort_by_key(|check| {
             // Lost quorum takes priority over everything else.
             let lost = [BlockedReason::QuorumLost, BlockedReason::EtcdUnreachable];
-            let is_lost = check.reason.is_some_and(|reason| lost.contains(&reason));
+            let is_lost = check.reason().is_some_and(|reason| lost.contains(&reason));
             std::cmp::Reverse((is_lost, check.verdict))
         });
         let mut told = Vec::new();
         blocking.retain(|check| {
-            let is_new = check.reason.is_none() || !told.contains(&check.reason);
-            told.push(check.reason);
+            let is_new = check.reason().is_none() || !told.contains(&check.reason());
+            told.push(check.reason());
             is_new
         });
         blocking
@@ -147,7 +147,9 @@ impl Plan {
     /// The condition reasons of the blocking checks.
     pub fn reasons(&self) -> Vec<Reason> {
         let blocking = self.blocking().into_iter();
-        blocking.filter_map(|c| c.reason.map(Into::into)).collect()
+        blocking
+            .filter_map(|c| c.reason().map(Into::into))
+            .collect()
     }
 
     /// The exit code for the verdict.

@@ -86,6 +86,8 @@ pub struct Faults {
     /// The boots in which the kubelet has stopped reporting.
     pub hung_boots: BTreeSet<String>,
     pub is_api_down: bool,
+    /// The API does not depend on the machines, as in a management cluster.
+    pub is_api_elsewhere: bool,
     /// The Talos version on which the pods of DaemonSets are not Ready.
     pub network_fails_on: Option<String>,
     /// A part of the active configuration with which the pods of DaemonSets are not Ready.
@@ -409,9 +411,10 @@ impl World {
 
     /// The API needs etcd's quorum and one API server.
     pub fn refresh_api(&self) {
-        let has_api = !self.faults().is_api_down
-            && self.sim.etcd_view().unwrap().has_quorum
+        let is_served = self.sim.etcd_view().unwrap().has_quorum
             && self.sim.nodes().iter().any(|machine| machine.serves_api());
+        let is_elsewhere = self.faults().is_api_elsewhere;
+        let has_api = !self.faults().is_api_down && (is_served || is_elsewhere);
         if self.has_api.swap(has_api, Ordering::Relaxed) && !has_api {
             self.note("the API is down");
             self.api.close_watches();

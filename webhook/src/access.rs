@@ -136,7 +136,7 @@ impl Judge {
         if self.may_override(request).await? {
             return Ok(Some(OverrideUse::of(rule)));
         }
-        Err(Refusal::rule(rule, check.message.clone()))
+        Err(Refusal::rule(rule, check.cause.message.clone()))
     }
 }
 

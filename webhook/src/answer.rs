@@ -209,7 +209,10 @@ impl From<ReadError> for Refusal {
 /// Denies the request if `check` refuses it. A check that only has to wait is admitted.
 pub fn require(check: &Check) -> Result<(), Refusal> {
     if check.verdict == Verdict::Refuse {
-        return Err(Refusal::rule(check.rule.as_str(), check.message.clone()));
+        return Err(Refusal::rule(
+            check.rule.as_str(),
+            check.cause.message.clone(),
+        ));
     }
     Ok(())
 }

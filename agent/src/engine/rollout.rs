@@ -145,6 +145,7 @@ pub struct Progress<'a> {
     /// Replaces the machine's recorded DaemonSets.
     pub daemon_sets: Option<&'a [AwaitedDaemonSet]>,
     pub blocking_pod: Option<&'a ichor_api::machine::DrainPodStatus>,
+    pub drain: Option<&'a ichor_api::machine::DrainStatus>,
     /// Forgets the machine's reboot, so that the operation can send another.
     pub requeues: bool,
 }
@@ -159,6 +160,7 @@ impl<'a> Progress<'a> {
             ended_boot: None,
             daemon_sets: None,
             blocking_pod: None,
+            drain: None,
             requeues: false,
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_fleet::requests;
 use ichor_machine_config::boot::is_reverting;
@@ -11,7 +12,8 @@ use ichor_rules::mode;
 use super::admission::lock_operation;
 use super::admission::next_to_boot;
 use super::state::OperationState;
-use super::{gates, progress, runner, targets};
+use super::survey::Survey;
+use super::{gates, paused_drain, progress, runner, targets};
 use crate::engine::Outcome;
 use crate::engine::procedure::drive;
 use crate::error::PassError;
@@ -44,6 +46,12 @@ pub async fn run(
         .filter(|_| requests::obeys_schedule(operation))
         .and_then(|cluster| gates::next_opening(&cluster, time::now()));
     let outcome = if let Some(node) = &operation.spec.node {
+        if operation.phase() == OperationPhase::Paused
+            && let Some(watched) = ctx.watched_cluster(&holder.namespace, cluster)
+        {
+            let survey = Survey::watched(ctx, &holder.namespace, cluster);
+            Box::pin(paused_drain::review(ctx, operation, &watched, &survey)).await?;
+        }
         let name = &node.machine_ref.name;
         let mut run = state
             .open_target(holder.clone(), cluster, name, |s| &s.reboot)

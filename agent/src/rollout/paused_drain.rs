@@ -1,21 +1,24 @@
-//! Decides when an automatic drain that stayed blocked is tried again.
+//! Follows the cause of a paused drain, and decides when an automatic drain is tried again.
 
 use ichor_api::common::find_condition;
 use ichor_api::conditions::PROGRESSING;
 use ichor_api::machine::DrainPodStatus;
+use ichor_api::operation::OperationMachine;
 use ichor_api::operation::OperationPhase::{Failed, Paused};
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_api::reason::Reason;
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation, TalosOperationStatus};
 use ichor_fleet::requests;
 use ichor_rollout::Machine;
 use jiff::SignedDuration;
 use sha2::{Digest as _, Sha256};
 
-use super::gates;
 use super::survey::Survey;
-use crate::drain::{self, lasting_blocker};
+use super::{gates, progress, skips};
+use crate::drain::{self, Blocker, lasting_blocker};
 use crate::probe::node::own_namespace;
 use crate::runtime::context::Context;
 use crate::runtime::time;
+use crate::status::write;
 
 /// The value of `pausedDrain` in the machine's entry.
 pub fn digest(cluster: &TalosCluster, machine: &TalosMachine) -> String {
@@ -28,41 +31,81 @@ pub fn is_forecast(pod: &DrainPodStatus) -> bool {
     pod.since.is_none()
 }
 
-/// Whether only such drains have paused the operation, and each of them may succeed now.
-pub async fn is_due(
+/// Resumes the operation if only such drains have paused the operation, and each of them may succeed
+/// now. Otherwise, records which paused drains are no longer blocked. Returns whether the status changed.
+pub async fn review(
     ctx: &Context,
     operation: &TalosOperation,
     cluster: &TalosCluster,
     survey: &Survey,
-) -> bool {
+) -> kube::Result<bool> {
     let entries = operation.entries().iter();
     let stopped: Vec<_> = entries
         .filter(|m| matches!(m.phase, Paused | Failed))
         .collect();
     if requests::hold(operation).is_none() || operation.is_being_deleted() || stopped.is_empty() {
-        return false;
+        return Ok(false);
     }
+    let (mut is_due, mut outdated) = (true, Vec::new());
     for entry in stopped {
-        let (Some(options), Some(machine)) = (&entry.paused_drain, survey.machine(&entry.name))
-        else {
-            return false;
+        let Some(machine) = survey.machine(&entry.name) else {
+            is_due = false;
+            continue;
         };
-        let may_succeed = *options != digest(cluster, machine)
-            || is_in_later_window(operation, cluster)
-            || is_released(
-                ctx,
-                operation,
-                cluster,
-                machine,
-                entry.blocking_pod.as_ref(),
-            )
-            .await
-                == Some(true);
-        if !may_succeed {
-            return false;
+        let pod = entry.blocking_pod.as_ref();
+        let now = blocker_now(ctx, operation, cluster, machine, pod).await;
+        is_due &= entry.paused_drain.as_ref().is_some_and(|options| {
+            *options != digest(cluster, machine)
+                || is_in_later_window(operation, cluster)
+                || now == Some(Blocker::Released)
+        });
+        if now.is_some_and(|now| (now != Blocker::Remains) != entry.unblocked) {
+            outdated.push(entry);
         }
     }
-    true
+    if is_due {
+        write(&ctx.client, operation, |s| skips::resume(s, operation)).await?;
+        return Ok(true);
+    }
+    let written = write(&ctx.client, operation, |status| {
+        for entry in &outdated {
+            correct(status, operation, entry);
+        }
+    });
+    // An outdated CRD drops the field.
+    Ok(!outdated.is_empty() && written.await?.entries() != operation.entries())
+}
+
+/// Reports that the cause of the paused drain `outdated` has ended, or has returned.
+fn correct(
+    status: &mut TalosOperationStatus,
+    operation: &TalosOperation,
+    outdated: &OperationMachine,
+) {
+    let entry = status.machines.iter_mut().find(|entry| *entry == outdated);
+    let (Some(entry), Some(pod)) = (entry, &outdated.blocking_pod) else {
+        return;
+    };
+    entry.unblocked = !outdated.unblocked;
+    entry.message = if entry.unblocked {
+        format!(
+            "the drain has paused, but nothing blocks the eviction of pod {}/{} now",
+            pod.namespace, pod.name
+        )
+    } else {
+        format!("the drain has paused: {}", pod.message)
+    };
+    let message = match operation.spec.node {
+        Some(_) => entry.message.clone(),
+        None => format!("{}: {}", entry.name, entry.message),
+    };
+    let progressing = find_condition(&status.conditions, PROGRESSING);
+    if progressing.is_some_and(|condition| condition.reason == Reason::DrainFailed) {
+        // The pause stays the same, so its token does too.
+        let hold = status.hold.take();
+        progress::describe(status, operation, Paused, Reason::DrainFailed, &message);
+        status.hold = hold;
+    }
 }
 
 fn is_in_later_window(operation: &TalosOperation, cluster: &TalosCluster) -> bool {
@@ -80,14 +123,14 @@ fn is_in_later_window(operation: &TalosOperation, cluster: &TalosCluster) -> boo
     })
 }
 
-/// Whether the pod no longer blocks the drain. `None` if unknown.
-async fn is_released(
+/// `None` if the state of the pod is unknown.
+async fn blocker_now(
     ctx: &Context,
     operation: &TalosOperation,
     cluster: &TalosCluster,
     machine: &TalosMachine,
     pod: Option<&DrainPodStatus>,
-) -> Option<bool> {
+) -> Option<Blocker> {
     let (pod, node) = (pod?, machine.identity().node_name?);
     let managed = ctx.credentials.kubernetes(cluster).await.ok()?;
     if is_forecast(pod) {
@@ -101,15 +144,14 @@ async fn is_released(
             requests::undoes(operation, machine),
             facts.node_ready,
         );
-        return Some(
-            Box::pin(blocker)
-                .await
-                .ok()?
-                .is_none_or(|now| cause(&now) != cause(pod)),
-        );
+        return Some(match Box::pin(blocker).await.ok()? {
+            Some(now) if cause(&now) == cause(pod) => Blocker::Remains,
+            _ => Blocker::Released,
+        });
     }
-    let released = drain::is_released(&managed, &node, pod);
-    Box::pin(released).await.ok()
+    Box::pin(drain::blocker_now(&managed, &node, pod))
+        .await
+        .ok()
 }
 
 fn cause(pod: &DrainPodStatus) -> (&str, &str, Option<&String>) {

@@ -118,7 +118,8 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     }
     machine.finished_at = phase.is_over().then(|| now.clone());
     if new.requeues {
-        (machine.boot_id, machine.recovered_at) = (None, None);
+        machine.earlier_boot_id = machine.boot_id.take();
+        machine.recovered_at = None;
     }
     if let Some(boot_id) = new.ended_boot {
         machine.boot_id = Some(boot_id.to_owned());
@@ -131,6 +132,9 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
     if new.blocking_pod.is_some() || (reason != Reason::DrainFailed && !is_waiting) {
         machine.blocking_pod = new.blocking_pod.cloned();
     }
+    machine.unblocked &= phase == Paused;
+    let is_draining = phase == Running && matches!(reason, Reason::Drain | Reason::DrainFailed);
+    machine.drain = new.drain.filter(|_| is_draining).cloned().map(Box::new);
     if reason == Reason::AwaitingDaemonSets {
         machine.recovered_at.get_or_insert(now.clone());
     }

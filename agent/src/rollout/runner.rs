@@ -218,9 +218,8 @@ impl<'c> Runner<'c> {
         let operation = Box::pin(store_requests(ctx, &operation, cluster.as_ref())).await?;
         let survey = Survey::watched(ctx, &holder.namespace, &self.run.cluster);
         if let Some(cluster) = &cluster
-            && Box::pin(paused_drain::is_due(ctx, &operation, cluster, &survey)).await
+            && Box::pin(paused_drain::review(ctx, &operation, cluster, &survey)).await?
         {
-            write(&ctx.client, &operation, |s| skips::resume(s, &operation)).await?;
             return Ok(Outcome::Again);
         }
         let fleet = survey.fleet(Request::Stored(&operation), cluster.as_ref());

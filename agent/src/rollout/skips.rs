@@ -198,6 +198,7 @@ pub fn resume(status: &mut TalosOperationStatus, operation: &TalosOperation) {
             (Paused, _) | (Failed, Some(_)) => {
                 *machine = OperationMachine {
                     retried: machine.retried || machine.boot_id.is_some(),
+                    earlier_boot_id: machine.boot_id.take().or(machine.earlier_boot_id.take()),
                     workloads: std::mem::take(&mut machine.workloads),
                     ..progress::pending(machine.name.clone())
                 };

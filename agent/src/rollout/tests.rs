@@ -38,6 +38,7 @@ fn rollout() -> TalosOperation {
 fn report(operation: &mut TalosOperation, machine: &str, phase: OperationPhase, reason: Reason) {
     let before = operation.clone();
     let new = Progress {
+        drain: None,
         machine,
         phase,
         reason,

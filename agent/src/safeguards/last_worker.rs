@@ -124,7 +124,7 @@ pub fn explain(
             let reason = BlockedReason::ClusterLockHeld;
             Check::wait(Rule::LastWorker, reason, None, message)
         }
-        _ if check.reason != Some(BlockedReason::LastWorker) => check,
+        _ if check.reason() != Some(BlockedReason::LastWorker) => check,
         _ if target.is_being_deleted() => {
             workers::with_waiver(check, target, workers::Request::Removal)
         }

@@ -107,7 +107,7 @@ pub(crate) async fn forget_boots(
     let ended: Vec<_> = operation
         .entries()
         .iter()
-        .flat_map(|entry| &entry.boot_id)
+        .flat_map(|entry| entry.boot_id.iter().chain(&entry.earlier_boot_id))
         .collect();
     if ended.is_empty() {
         return Ok(());

@@ -16,6 +16,7 @@ use crate::{TalosCluster, TalosMachine, TalosOperation};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Obstacle {
     /// A stable CamelCase identifier for the cause, such as `HealthCheckFailed`.
+    #[serde(skip_serializing_if = "Reason::is_unset")]
     #[schemars(with = "String")]
     pub reason: Reason,
     /// The machine at which the work stops, if it stops at only one.

@@ -324,6 +324,13 @@ pub struct OperationMachine {
     /// The machine's boot ID when the reboot or shutdown was sent. This prevents the agent from sending the request twice.
     #[serde(default, rename = "bootID", skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
+    /// The boot that an earlier reboot of this machine in this operation ended.
+    #[serde(
+        default,
+        rename = "earlierBootID",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub earlier_boot_id: Option<String>,
     /// When work on this machine started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
@@ -361,6 +368,12 @@ pub struct OperationMachine {
     /// A pod that blocks the machine's drain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocking_pod: Option<crate::machine::DrainPodStatus>,
+    /// Whether the drain has paused, and `blockingPod` could be evicted now or has left.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unblocked: bool,
+    /// The progress of the machine's running drain, without `lastPassAt` and `rulesVersion`. Lists at most five pods unless the drain is blocked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain: Option<Box<crate::machine::DrainStatus>>,
     /// How many maintenance windows closed while the machine's drain was blocked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed_windows: Option<i32>,

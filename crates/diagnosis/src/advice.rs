@@ -333,10 +333,10 @@ pub fn of<'r>(matter: &Finding<'_>, group: &Group<'_>, reader: impl Into<Reader<
     if matter.is_held(group) {
         return advisor.restored();
     }
-    if matter.on.reason == BlockedReason::IchorUpgraded {
+    if matter.wait.reason == BlockedReason::IchorUpgraded {
         return advisor.migrated();
     }
-    match ObservingReason::of(matter.on.reason) {
+    match ObservingReason::of(matter.wait.reason) {
         Some(ObservingReason::ObserveMode)
             if !group.cluster.is_some_and(TalosCluster::is_being_deleted) =>
         {
@@ -360,7 +360,7 @@ fn is_unreachable(machine: &TalosMachine) -> bool {
 
 fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
     use Reason::{EtcdUnreachable, NodeUnreachable, QuorumLost};
-    let (group, reason) = (advisor.group, matter.on.reason);
+    let (group, reason) = (advisor.group, matter.wait.reason);
     let is_silent = matches!(reason, EtcdUnreachable | NodeUnreachable | QuorumLost);
     if let Some(advice) = advisor.wait(matter) {
         return advice;

@@ -3,6 +3,7 @@
 use ichor_api::cluster::{AbandonedRemoval, NotWiped};
 use ichor_api::conditions::{READY, REMOVAL};
 use ichor_api::machine::{BudgetStatus, DrainStatus};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase;
 use ichor_api::reason::Reason;
 use ichor_api::recovery::LossKind;
@@ -11,30 +12,12 @@ use ichor_api::{Condition, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_rollout::{stored::is_slow_start, workloads};
 use ichor_text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use serde::Serialize;
+use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
 use crate::Group;
 use crate::age::Clock;
 use crate::objects::name_of;
 use crate::operation::progressing;
-
-/// Work that is in progress, or that is blocked for a reported reason.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Activity {
-    /// Kind of the object.
-    pub kind: &'static str,
-    /// The object's name.
-    pub name: String,
-    /// The condition's reason.
-    pub reason: Reason,
-    /// Whether the work is progressing. Otherwise it is waiting or needs attention.
-    pub moving: bool,
-    /// When this state began.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub since: Option<Time>,
-    /// The cause, or the current step.
-    pub message: String,
-}
 
 /// The subject of an issue.
 #[derive(Clone, Copy, Debug)]
@@ -67,44 +50,67 @@ pub enum Subject<'a> {
     Abandoned(&'a AbandonedRemoval),
 }
 
-/// An activity and its subject.
+/// Work that is in progress or blocked, or a fault, with the object that reports it.
 #[derive(Clone, Debug)]
 pub struct Finding<'a> {
-    /// The activity.
-    pub on: Activity,
-    /// The subject that the activity affects.
+    /// What the finding affects.
     pub subject: Subject<'a>,
+    /// The name under which the finding is listed.
+    pub name: String,
+    /// Whether the work is progressing. Otherwise it is waiting or needs attention.
+    pub moving: bool,
+    /// The cause, or the step that the work waits to finish.
+    pub wait: Obstacle,
     /// The message without its introduction, if the message has one.
     pub detail: Option<String>,
 }
 
+/// An item of `why -o json` and `status -o json`.
+impl Serialize for Finding<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut item = serializer.serialize_map(None)?;
+        item.serialize_entry("kind", self.subject.kind())?;
+        item.serialize_entry("name", &self.name)?;
+        item.serialize_entry("reason", &self.wait.reason)?;
+        item.serialize_entry("moving", &self.moving)?;
+        if let Some(since) = &self.wait.since {
+            item.serialize_entry("since", since)?;
+        }
+        item.serialize_entry("message", &self.wait.message)?;
+        item.end()
+    }
+}
+
 impl<'a> Subject<'a> {
+    /// The kind of the object that reports the subject.
+    pub fn kind(self) -> &'static str {
+        match self {
+            Self::Agent | Self::Cluster | Self::Rollouts => "TalosCluster",
+            Self::Patch(_) => "TalosConfigPatch",
+            Self::Operation(_) => "TalosOperation",
+            _ => "TalosMachine",
+        }
+    }
+
     /// A finding that is listed under `name`, and that reports no progress.
+    pub(crate) fn waiting(self, name: &str, wait: Obstacle) -> Finding<'a> {
+        Finding {
+            subject: self,
+            name: name.to_owned(),
+            moving: false,
+            wait,
+            detail: None,
+        }
+    }
+
+    /// Like [`Self::waiting`], for a cause that no object stores as an obstacle.
     pub(crate) fn finding(
         self,
         name: &str,
         reason: impl Into<Reason>,
         message: impl Into<String>,
     ) -> Finding<'a> {
-        let kind = match self {
-            Self::Agent | Self::Cluster | Self::Rollouts => "TalosCluster",
-            Self::Patch(_) => "TalosConfigPatch",
-            Self::Operation(_) => "TalosOperation",
-            _ => "TalosMachine",
-        };
-        let on = Activity {
-            kind,
-            name: name.to_owned(),
-            reason: reason.into(),
-            moving: false,
-            since: None,
-            message: message.into(),
-        };
-        Finding {
-            on,
-            subject: self,
-            detail: None,
-        }
+        self.waiting(name, Obstacle::new(reason, message))
     }
 
     /// The finding that `condition` reports.
@@ -116,14 +122,14 @@ impl<'a> Subject<'a> {
 
 impl Finding<'_> {
     pub(crate) fn since<'t>(mut self, at: impl Into<Option<&'t Time>>) -> Self {
-        self.on.since = at.into().cloned();
+        self.wait.since = at.into().cloned();
         self
     }
 
     /// Begins the message with its context, such as the type of the operation.
     pub(crate) fn introduced(mut self, context: &str) -> Self {
-        let message = format!("{context}: {}", self.on.message);
-        self.detail = Some(std::mem::replace(&mut self.on.message, message));
+        let message = format!("{context}: {}", self.wait.message);
+        self.detail = Some(std::mem::replace(&mut self.wait.message, message));
         self
     }
 
@@ -134,14 +140,14 @@ impl Finding<'_> {
     }
 
     pub(crate) fn moving(mut self, moving: bool) -> Self {
-        self.on.moving = moving;
+        self.moving = moving;
         self
     }
 
     pub(crate) fn is_restore_hold(&self) -> bool {
         use Reason::{AllControlPlanesRebooted, ControlPlanesUnreachable, Restored};
         matches!(
-            self.on.reason,
+            self.wait.reason,
             Restored | AllControlPlanesRebooted | ControlPlanesUnreachable
         )
     }
@@ -155,7 +161,7 @@ impl Finding<'_> {
         match self.subject {
             _ if self.is_restore_hold() => true,
             Subject::Configuration(machine) => {
-                self.on.moving && holds(HeldWorkKind::Configuration, machine)
+                self.moving && holds(HeldWorkKind::Configuration, machine)
             }
             Subject::Machine(machine) => {
                 holds(HeldWorkKind::Join, machine) || holds(HeldWorkKind::Removal, machine)
@@ -166,19 +172,19 @@ impl Finding<'_> {
 
     /// Whether a step that reports progress has outlasted its bound.
     pub(crate) fn is_overdue(&self, group: &Group<'_>) -> bool {
-        let Some(bound) = self.on.reason.bound() else {
+        let Some(bound) = self.wait.reason.bound() else {
             return false;
         };
         // `since` can include the earlier steps.
         let began = match self.subject {
-            Subject::Operation(o) if let Some(entry) = o.entry(&self.on.name) => {
+            Subject::Operation(o) if let Some(entry) = o.entry(&self.name) => {
                 entry.reason_since.as_ref()
             }
             Subject::Operation(o) => progressing(o).map(|c| &c.last_transition_time),
             Subject::Machine(m) => m.condition(REMOVAL).map(|c| &c.last_transition_time),
             _ => None,
         };
-        group.age(began.max(self.on.since.as_ref())) >= bound
+        group.age(began.max(self.wait.since.as_ref())) >= bound
     }
 
     /// Whether a user needs to act.
@@ -194,27 +200,27 @@ impl Finding<'_> {
                 .flat_map(|record| &record.losses);
             // Waiting does not bring a Node name back.
             return own.any(|loss| {
-                loss.kind == LossKind::NodeName || self.on.reason.needs_action(age(&loss.since))
+                loss.kind == LossKind::NodeName || self.wait.reason.needs_action(age(&loss.since))
             }) || machine
                 .workload_losses()
                 .iter()
                 .any(|loss| workloads::needs_action(loss, age(&loss.since)));
         }
         let needs_action = self
-            .on
+            .wait
             .reason
-            .needs_action(group.age(self.on.since.as_ref()))
-            && !is_slow_start(self.on.reason, group.machines.iter().copied(), age);
+            .needs_action(group.age(self.wait.since.as_ref()))
+            && !is_slow_start(self.wait.reason, group.machines.iter().copied(), age);
         let Subject::Operation(operation) = self.subject else {
-            return !self.on.moving && needs_action;
+            return !self.moving && needs_action;
         };
-        !self.on.moving
+        !self.moving
             && match operation.phase() {
                 // A single request that expired leaves nothing to repair.
                 OperationPhase::Failed => operation.is_rollout() || operation.is_automatic(),
-                OperationPhase::Paused => self.on.reason != Reason::RolloutPaused,
+                OperationPhase::Paused => self.wait.reason != Reason::RolloutPaused,
                 // A machine in flight will free a slot.
-                OperationPhase::Running if self.on.reason == Reason::MaxUnavailable => false,
+                OperationPhase::Running if self.wait.reason == Reason::MaxUnavailable => false,
                 _ => needs_action,
             }
     }
@@ -226,7 +232,7 @@ impl Finding<'_> {
 
     /// The cause in brief. For a blocked drain, counts replace the agent's full list of pods.
     pub fn cause(&self) -> String {
-        let blocked = self.on.reason == Reason::DrainFailed;
+        let blocked = self.wait.reason == Reason::DrainFailed;
         let drain = match self.subject {
             Subject::Machine(machine) if blocked => machine.drain_under_way(),
             _ => None,
@@ -239,12 +245,12 @@ impl Finding<'_> {
                 count(drain.total, "pod")
             ))
         };
-        printable(drain.and_then(held).as_ref().unwrap_or(&self.on.message)).into_owned()
+        printable(drain.and_then(held).as_ref().unwrap_or(&self.wait.message)).into_owned()
     }
 
     /// Whether this is a machine's own fault, which other findings quote.
     pub fn is_root(&self) -> bool {
-        !self.on.moving
+        !self.moving
             && matches!(
                 self.subject,
                 Subject::Machine(_) | Subject::ControlPlane(_) | Subject::Damaged(_)
@@ -257,9 +263,9 @@ impl Finding<'_> {
             AwaitingDaemonSets, DaemonSetNotReady, EtcdUnhealthy, MaxUnavailable, NotRecovered,
         };
         !self.is_root()
-            && match (self.on.reason, root.subject) {
+            && match (self.wait.reason, root.subject) {
                 (NotRecovered, Subject::Damaged(_)) => true,
-                (AwaitingDaemonSets | DaemonSetNotReady, _) => self.on.name == root.on.name,
+                (AwaitingDaemonSets | DaemonSetNotReady, _) => self.name == root.name,
                 (EtcdUnhealthy, Subject::Machine(m)) => m.is_control_plane() && !m.is(READY),
                 (MaxUnavailable, Subject::Machine(m)) => !m.is_control_plane() && !m.is(READY),
                 _ => false,
@@ -268,7 +274,7 @@ impl Finding<'_> {
 
     /// Whether the machine lacks a change only because another machine failed to boot with it.
     pub(crate) fn is_withheld(&self) -> bool {
-        self.on.reason == Reason::Reverted
+        self.wait.reason == Reason::Reverted
             && matches!(self.subject, Subject::Configuration(m) if m.boot_failure().is_none())
     }
 
@@ -281,25 +287,25 @@ impl Finding<'_> {
     pub fn title(&self, clock: Clock) -> String {
         let reason = if self.is_withheld() {
             "change withheld"
-        } else if self.is_paused() && self.on.reason == Reason::Complete {
+        } else if self.is_paused() && self.wait.reason == Reason::Complete {
             "recovered"
         } else {
-            self.on.reason.as_str()
+            self.wait.reason.as_str()
         };
-        let lasting = clock.lasting(self.on.since.as_ref());
-        printable(&format!("{}: {reason}{lasting}", self.on.name)).into_owned()
+        let lasting = clock.lasting(self.wait.since.as_ref());
+        printable(&format!("{}: {reason}{lasting}", self.name)).into_owned()
     }
 
     /// The [title](Self::title), and whether the work has paused or is being retried.
     pub fn headline(&self, clock: Clock) -> String {
-        let state =
-            if self.is_paused() && !self.on.moving && self.on.reason != Reason::RolloutPaused {
-                " (paused)"
-            } else if self.on.reason == Reason::DrainFailed {
-                " (retrying)"
-            } else {
-                ""
-            };
+        let state = if self.is_paused() && !self.moving && self.wait.reason != Reason::RolloutPaused
+        {
+            " (paused)"
+        } else if self.wait.reason == Reason::DrainFailed {
+            " (retrying)"
+        } else {
+            ""
+        };
         self.title(clock) + state
     }
 }

@@ -81,7 +81,7 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
             && !machine.is(READY)
         {
             // A blocked join says why the machine is still in maintenance mode.
-            let blocked = join(machine).filter(|_| trouble.on.reason == Reason::Maintenance);
+            let blocked = join(machine).filter(|_| trouble.wait.reason == Reason::Maintenance);
             found.push(blocked.unwrap_or(machine::with_undone_release(trouble, machine, group)));
             found.extend(machine::refused_repair(machine));
         } else {
@@ -92,21 +92,21 @@ pub fn activities<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         }
     }
     for finding in &mut found {
-        finding.on.moving |= expected::of_machine(finding, group);
+        finding.moving |= expected::of_machine(finding, group);
         // Held work has one stored reason, whatever caused the hold.
-        if let (Reason::Restored, Some(cluster)) = (finding.on.reason, group.cluster) {
-            finding.on.reason = cluster.restore_reason();
+        if let (Reason::Restored, Some(cluster)) = (finding.wait.reason, group.cluster) {
+            finding.wait.reason = cluster.restore_reason();
         }
     }
     found.extend(waits::no_progress(&found, group));
     // These findings cause others, whose commands would not help.
     found.sort_by_key(|finding| match finding.subject {
-        Subject::Cluster if finding.on.reason == Reason::CredentialsInvalid => 0,
+        Subject::Cluster if finding.wait.reason == Reason::CredentialsInvalid => 0,
         Subject::Machine(machine) if has_moved(machine) => 1,
         Subject::Cluster if !is_about_versions(finding) => 2,
         Subject::Damaged(_) => 3,
         // Resuming helps only after the skipped machine has been repaired.
-        Subject::Cluster if finding.on.reason == UpgradeReason::MachineSkipped => 5,
+        Subject::Cluster if finding.wait.reason == UpgradeReason::MachineSkipped => 5,
         _ => 4,
     });
     found
@@ -123,7 +123,7 @@ fn has_moved(machine: &TalosMachine) -> bool {
 fn is_about_versions(finding: &Finding<'_>) -> bool {
     use UpgradeReason::{IchorUpgraded, ObserveMode, Restored};
     !matches!(
-        UpgradeReason::of(finding.on.reason),
+        UpgradeReason::of(finding.wait.reason),
         None | Some(IchorUpgraded | ObserveMode | Restored)
     )
 }
@@ -134,23 +134,23 @@ pub fn merged<'a>(matters: &[Finding<'a>], group: &Group<'_>) -> Vec<Finding<'a>
     let mut causes: Vec<(&Finding<'a>, Vec<&str>)> = Vec::new();
     for matter in matters {
         let same = causes.iter_mut().find(|(first, _)| {
-            first.on.message == matter.on.message
-                && !first.on.message.is_empty()
+            first.wait.message == matter.wait.message
+                && !first.wait.message.is_empty()
                 && first.is_withheld() == matter.is_withheld()
         });
         match same {
             Some((first, _)) if matches!(first.subject, Subject::Cluster) => {}
             // Any other subject has its own command.
             Some((first, names)) if matches!(first.subject, Subject::Configuration(_)) => {
-                names.push(&matter.on.name);
+                names.push(&matter.name);
             }
-            _ => causes.push((matter, vec![&matter.on.name])),
+            _ => causes.push((matter, vec![&matter.name])),
         }
     }
     causes.sort_by_key(|(matter, _)| (!matter.needs_action(group), !matter.is_urgent(group)));
     let named = causes.into_iter().map(|(matter, names)| {
         let mut matter = matter.clone();
-        matter.on.name = abridged(&names, 5);
+        matter.name = abridged(&names, 5);
         matter
     });
     named.collect()
@@ -165,7 +165,7 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         ClusterReason::NotWipedSeenAgain,
     ];
     found.retain(|matter| {
-        let reason = ClusterReason::of(matter.on.reason);
+        let reason = ClusterReason::of(matter.wait.reason);
         !matches!(matter.subject, Subject::Cluster)
             || reason.is_none_or(|reason| !summed_up.contains(&reason))
     });

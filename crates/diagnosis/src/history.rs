@@ -167,7 +167,7 @@ impl<'g> Log<'_, 'g> {
             .min_by_key(|finding| finding.state(self.group));
         let state = first.map_or(State::Waiting, |finding| finding.state(self.group));
         let cause = first
-            .filter(|own| state != State::Running && own.on.reason != Reason::Waiting)
+            .filter(|own| state != State::Running && own.wait.reason != Reason::Waiting)
             .map(|finding| self.cause(finding));
         (state, cause, first.cloned())
     }
@@ -179,7 +179,11 @@ impl<'g> Log<'_, 'g> {
             let is_held = |o: &ichor_api::TalosOperation| o.status.iter().any(|s| s.hold.is_some());
             let is_lasting = finding.iter().all(|finding| {
                 matches!(finding.subject, Subject::Operation(o) if is_held(o))
-                    || finding.on.since.iter().all(|since| self.has_lasted(since))
+                    || finding
+                        .wait
+                        .since
+                        .iter()
+                        .all(|since| self.has_lasted(since))
             });
             // These reasons only follow from an earlier problem.
             let is_sequel =
@@ -202,9 +206,9 @@ impl<'g> Log<'_, 'g> {
     }
 
     fn cause(&self, finding: &Finding<'_>) -> Obstacle {
-        let machine = self.group.machine(&finding.on.name);
+        let machine = self.group.machine(&finding.name);
         let mut cause =
-            Obstacle::new(finding.on.reason, "").on(machine.map_or("", |m| name_of(&m.metadata)));
+            Obstacle::new(finding.wait.reason, "").on(machine.map_or("", |m| name_of(&m.metadata)));
         if !self.may_quote_patch(finding) {
             cause.message = finding.bare_cause();
         }
@@ -213,7 +217,7 @@ impl<'g> Log<'_, 'g> {
 
     /// Talos and its services quote settings in their errors.
     fn may_quote_patch(&self, finding: &Finding<'_>) -> bool {
-        let reason = finding.on.reason;
+        let reason = finding.wait.reason;
         let remedy = reason.remedy();
         let is_reconfigured = |m: &&TalosMachine| {
             m.waits_for_boot()

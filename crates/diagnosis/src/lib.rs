@@ -21,7 +21,7 @@ pub mod restarts;
 mod state;
 mod suspects;
 
-pub use finding::{Activity, Finding, Subject, describe_budget};
+pub use finding::{Finding, Subject, describe_budget};
 pub use group::{ETCD_STALE_AFTER, Group, group, group_all};
 pub use reader::{Given, Reader};
 pub use state::State;

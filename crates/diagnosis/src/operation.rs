@@ -50,7 +50,7 @@ pub fn concerns(matter: &Finding<'_>, name: &str, group: &Group<'_>) -> bool {
         .is_some_and(|entry| entry.phase != OperationPhase::Complete);
     own == name
         || single_machine(operation) == Some(name)
-        || (is_waiting && (matter.on.name == own || matter.needs_action(group)))
+        || (is_waiting && (matter.name == own || matter.needs_action(group)))
 }
 
 pub(crate) fn progressing(operation: &TalosOperation) -> Option<&Condition> {
@@ -93,7 +93,7 @@ fn overall<'a>(operation: &'a TalosOperation, name: &str) -> Finding<'a> {
             report(Reason::Failed, &status.message).since(&status.finished_at)
         }
         _ if let Some(obstacle) = operation.current_obstacle() => {
-            report(obstacle.reason, &obstacle.message).since(&obstacle.since)
+            subject.waiting(name, obstacle.clone()).introduced(&action)
         }
         // The machine's entry has the same message without the machine's name.
         (_, Some(step))
@@ -120,7 +120,7 @@ pub fn own_findings(operation: &TalosOperation) -> Vec<Finding<'_>> {
     let mut found: Vec<_> = machines
         .filter_map(|entry| on_machine(operation, &entry.name))
         .collect();
-    if found.iter().all(|own| own.on.reason != whole.on.reason) {
+    if found.iter().all(|own| own.wait.reason != whole.wait.reason) {
         found.push(whole);
     }
     found
@@ -186,7 +186,7 @@ pub fn running_operation<'a>(
     group: &Group<'a>,
 ) -> Option<&'a TalosOperation> {
     match of_an_operation(machine, group)
-        .filter(|matter| matter.on.moving)?
+        .filter(|matter| matter.moving)?
         .subject
     {
         Subject::Operation(operation) if operation.phase() != OperationPhase::Pending => {
@@ -222,22 +222,22 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
             OperationPhase::Failed if operation.spec.etcd_snapshot.is_some() => {
                 let last = group.cluster.and_then(|c| Some(&c.last_backup()?.taken_at));
                 last < operation.metadata.creation_timestamp.as_ref()
-                    && is_recent(group, matter.on.since.as_ref())
+                    && is_recent(group, matter.wait.since.as_ref())
             }
             OperationPhase::Failed => {
                 !is_superseded(
                     group,
                     single_machine(operation),
                     operation.metadata.creation_timestamp.as_ref(),
-                ) && (matter.needs_action(group) || is_recent(group, matter.on.since.as_ref()))
+                ) && (matter.needs_action(group) || is_recent(group, matter.wait.since.as_ref()))
             }
             _ => {
                 let mut machines = operation.entries().iter().filter(|entry| stands_out(entry));
                 operation.is_rollout()
                     && !machines.any(|entry| {
-                        matter.on.moving
+                        matter.moving
                             || entry.reason.is_unset()
-                            || entry.reason == matter.on.reason
+                            || entry.reason == matter.wait.reason
                     })
             }
         };

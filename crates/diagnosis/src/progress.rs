@@ -203,9 +203,7 @@ impl<'a> Progress<'a> {
     ) {
         let findings = own_findings(operation);
         self.steps.extend(operation.entries().iter().map(|entry| {
-            let finding = findings
-                .iter()
-                .find(|finding| finding.on.name == entry.name);
+            let finding = findings.iter().find(|finding| finding.name == entry.name);
             let begun = entry.started_at.as_ref().and(group.machine(&entry.name));
             let loss = begun.and_then(crate::findings::damage);
             let stage = match entry.phase {

@@ -20,6 +20,7 @@ pub fn is_site_cut_off(group: &Group<'_>) -> bool {
     group
         .cluster
         .is_some_and(|cluster| !cluster.is_local() && !cluster.is_being_deleted())
+        && !group.is_restarting_whole()
         && approved.peek().is_some()
         && approved.all(|m| m.ready_reason() == Some(NodeUnreachable) && !m.is(NODE_READY))
 }

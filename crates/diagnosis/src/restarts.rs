@@ -24,13 +24,13 @@ pub fn expected<'a>(group: &Group<'a>) -> Vec<&'a TalosMachine> {
                 .is_some_and(|entry| entry.reason == PullingInstaller);
             !is_pulling && request.all(|node| node.action == NodeAction::Reboot)
         });
-        let is_sending = |change: Finding<'_>| change.on.reason == Sending;
+        let is_sending = |change: Finding<'_>| change.wait.reason == Sending;
         let is_configured =
             is_restarting(machine) && findings::configuration(machine).is_some_and(is_sending);
         (is_rebooting || is_configured)
             && urgent
                 .iter()
-                .all(|finding| finding.on.name != name_of(&machine.metadata))
+                .all(|finding| finding.name != name_of(&machine.metadata))
     };
     group.machines.iter().copied().filter(is_expected).collect()
 }

@@ -39,7 +39,7 @@ impl State {
 impl Finding<'_> {
     /// The state of the work that the finding is about.
     pub fn state(&self, group: &Group<'_>) -> State {
-        let reason = self.on.reason;
+        let reason = self.wait.reason;
         let runs = reason.class(Duration::ZERO) == Class::Progressing;
         match reason {
             _ if self.needs_action(group) => State::NeedsAction,
@@ -57,7 +57,7 @@ impl Finding<'_> {
             {
                 State::Paused
             }
-            _ if runs || (self.on.moving && !reason.is_queued()) => State::Running,
+            _ if runs || (self.moving && !reason.is_queued()) => State::Running,
             _ => State::Waiting,
         }
     }

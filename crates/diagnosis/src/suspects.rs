@@ -46,9 +46,9 @@ impl<'a> Suspects<'a> {
             .filter(|_| !has_restarted)
             .map_or(&record.changed_at, |c| &c.last_transition_time);
         let may_heal =
-            Some(changed_at) > loss.on.since.as_ref() && group.age(Some(changed_at)) < HEALING;
+            Some(changed_at) > loss.wait.since.as_ref() && group.age(Some(changed_at)) < HEALING;
         let can_change = machine.is(READY)
-            && findings::configuration(machine).is_none_or(|change| change.on.moving);
+            && findings::configuration(machine).is_none_or(|change| change.moving);
         for changed in record.entries {
             let entry = on_record(machine)
                 .iter()
@@ -63,7 +63,7 @@ impl<'a> Suspects<'a> {
         }
         // One edit can both remove a setting and add the harmful one.
         let is_same_edit = !suspects.patches.is_empty()
-            && Some(&record.changed_at) <= loss.on.since.as_ref()
+            && Some(&record.changed_at) <= loss.wait.since.as_ref()
             && seconds_between(&record.changed_at, changed_at.0) <= FIRST_REPORT;
         suspects.is_undoing |= suspects.removed.is_some() && may_heal && !is_same_edit;
         suspects

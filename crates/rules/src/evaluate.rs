@@ -95,7 +95,7 @@ impl Facts<'_> {
             }
             Safeguard::LastWorker => match (self.last_worker(), self.foreign_worker) {
                 (check, Some(node))
-                    if check.reason == Some(BlockedReason::LastWorker) && !is_removal =>
+                    if check.reason() == Some(BlockedReason::LastWorker) && !is_removal =>
                 {
                     let message = format!(
                         "Node {node}, which has no TalosMachine, is available without {name}"

@@ -2,6 +2,7 @@
 
 use ichor_api::conditions::BlockedReason;
 use ichor_api::obstacle::Obstacle;
+use ichor_api::reason::Reason;
 use serde::Serialize;
 
 /// The rule names, as they appear in `plan -o json` and in refusals.
@@ -127,11 +128,9 @@ pub struct Check {
     pub before: Option<i64>,
     /// The count after the removal.
     pub after: Option<i64>,
-    /// The cause, the counts and the remedy.
-    pub message: String,
-    /// The condition reason that the agent reports while this check blocks.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<BlockedReason>,
+    /// What the agent reports while this check blocks. A check that passes has only a message.
+    #[serde(flatten)]
+    pub cause: Obstacle,
 }
 
 impl Check {
@@ -148,10 +147,9 @@ impl Check {
         Self {
             rule,
             verdict: Verdict::Proceed,
-            reason: None,
             before: numbers.map(|n| n.0),
             after: numbers.map(|n| n.1),
-            message: message.into(),
+            cause: Obstacle::new(Reason::Unset, message),
         }
     }
 
@@ -164,8 +162,8 @@ impl Check {
     ) -> Self {
         Self {
             verdict: Verdict::Wait,
-            reason: Some(reason),
-            ..Self::proceed(rule, numbers, message)
+            cause: Obstacle::new(reason, message),
+            ..Self::proceed(rule, numbers, "")
         }
     }
 
@@ -178,9 +176,14 @@ impl Check {
     ) -> Self {
         Self {
             verdict: Verdict::Refuse,
-            reason: Some(reason),
-            ..Self::proceed(rule, numbers, message)
+            cause: Obstacle::new(reason, message),
+            ..Self::proceed(rule, numbers, "")
         }
+    }
+
+    /// The reason, if a rule for one machine has given that reason.
+    pub fn reason(&self) -> Option<BlockedReason> {
+        BlockedReason::of(self.cause.reason)
     }
 
     /// Whether the verdict is `Proceed`.
@@ -191,20 +194,20 @@ impl Check {
     /// Whether the check blocks only to keep the last worker or the only control plane running.
     pub fn prevents_downtime(&self) -> bool {
         // For etcd, `before` is the number of voters.
-        self.reason == Some(BlockedReason::LastWorker)
-            || (self.reason == Some(BlockedReason::EtcdUnhealthy) && self.before == Some(1))
+        self.reason() == Some(BlockedReason::LastWorker)
+            || (self.reason() == Some(BlockedReason::EtcdUnhealthy) && self.before == Some(1))
     }
 }
 
 impl From<&Check> for Obstacle {
     fn from(check: &Check) -> Self {
-        let reason = check.reason.unwrap_or(BlockedReason::Held);
+        let reason = check.reason().unwrap_or(BlockedReason::Held);
         Self::new(reason, check.to_string())
     }
 }
 
 impl std::fmt::Display for Check {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} [rule: {}]", self.message, self.rule)
+        write!(f, "{} [rule: {}]", self.cause.message, self.rule)
     }
 }

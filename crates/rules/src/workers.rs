@@ -158,7 +158,7 @@ pub enum Request {
 
 /// Adds to a refusal of [`last_worker`] how to waive it for `request`.
 pub fn with_waiver(mut check: Check, target: &TalosMachine, request: Request) -> Check {
-    if check.reason != Some(BlockedReason::LastWorker) {
+    if check.reason() != Some(BlockedReason::LastWorker) {
         return check;
     }
     let waiver = match request {
@@ -177,7 +177,7 @@ pub fn with_waiver(mut check: Check, target: &TalosMachine, request: Request) ->
         }
         Request::Withdrawal => "A user with the RBAC verb override can proceed anyway".to_owned(),
     };
-    check.message = format!("{}. {waiver}", check.message);
+    check.cause.message = format!("{}. {waiver}", check.cause.message);
     check
 }
 

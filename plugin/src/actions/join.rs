@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
-use ichor_api::conditions::{ClusterReason, JOINING, MachineReadyReason as Ready, READY};
+use ichor_api::conditions::{
+    ClusterReason, JOINING, MachineReadyReason as Ready, PatchReason, READY,
+};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_diagnosis::age::seconds_between;
 use ichor_diagnosis::findings;
@@ -97,7 +99,10 @@ async fn warn_of_patches(session: &Session, machine: &TalosMachine, io: &mut Io<
         return;
     };
     for parsed in patches.iter().filter(|parsed| parsed.reaches(machine)) {
-        if let Some(problem) = findings::patch::problem(&parsed.patch) {
+        // A join ignores a patch that no machine has ever received.
+        if let Some(problem) = findings::patch::problem(&parsed.patch)
+            && problem.reason != PatchReason::NotActedOn
+        {
             let (name, cause) = (
                 resources::name_of(&parsed.patch.metadata),
                 printable(&problem.message),

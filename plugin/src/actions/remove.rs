@@ -214,7 +214,7 @@ impl Remove<'_> {
             let waits = plan
                 .checks
                 .iter()
-                .filter(|c| c.reason == Some(BlockedReason::BelowDeclaredCount));
+                .filter(|c| c.reason() == Some(BlockedReason::BelowDeclaredCount));
             let rules: Vec<_> = waits.map(|check| check.rule).collect();
             plan = rules.into_iter().fold(plan, plan::Plan::without);
         }
@@ -257,7 +257,7 @@ impl Remove<'_> {
         };
         // Only an evacuation has alternatives. The last one accepts the loss, as the message below does.
         let is_about_data = plan.blocking().first().is_some_and(|check| {
-            check.reason == Some(ichor_api::conditions::BlockedReason::LocalData)
+            check.reason() == Some(ichor_api::conditions::BlockedReason::LocalData)
         });
         let moves = plan
             .next

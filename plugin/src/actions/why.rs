@@ -1,6 +1,7 @@
 //! Explains why work is blocked and how to fix it, for `why` and `report`.
 
 use ichor_api::TalosMachine;
+use ichor_api::config_patch::PatchState;
 use ichor_diagnosis::{Finding, Group, findings, operation};
 
 use super::patch::{self, View};
@@ -149,7 +150,13 @@ fn select<'a>(
 ) -> Vec<Finding<'a>> {
     let mut matters = findings::matters(group);
     let agent = findings::agent(group, format.clock);
-    matters.retain(|matter| matter.on.name == name || operation::concerns(matter, name, group));
+    matters.retain(|matter| matter.name == name || operation::concerns(matter, name, group));
+    for patch in group.patches {
+        let mut targets = findings::patch::machines(patch).iter();
+        if targets.any(|target| target.name == name && target.state == PatchState::Refused) {
+            matters.extend(findings::patch::blocked(patch, &matters, group));
+        }
+    }
     let Some(machine) = machine.filter(|m| m.spec.cluster_ref.name == group.name) else {
         let is_concerned = !matters.is_empty()
             || group.name == name

@@ -157,6 +157,7 @@ async fn patch(session: &Session, name: &str, watch: bool, io: &mut Io<'_>) -> R
         tried.join(", ")
     );
     audit::done(session, "resume", last, &line, io).await?;
+    warn_if_observed(session, last, io).await;
     work::patches(session, &last.spec.cluster_ref.name, [name], watch, io).await
 }
 
@@ -203,6 +204,7 @@ async fn machine(
     };
     resources::patch(session, machine, release([&hold])).await?;
     audit::done(session, "resume", machine, &line, io).await?;
+    warn_if_observed(session, machine, io).await;
     work::cluster(
         session,
         &machine.spec.cluster_ref.name,
@@ -236,6 +238,17 @@ async fn operation(
     let line = format!("talosoperation.{} {name:?} resumed", names::GROUP);
     audit::done(session, "resume", operation, &line, io).await?;
     work::operation(session, name, watch, io).await
+}
+
+/// A role that can resume a machine may be unable to read its cluster, so a failed read is ignored.
+async fn warn_if_observed(session: &Session, machine: &TalosMachine, io: &mut Io<'_>) {
+    let name = &machine.spec.cluster_ref.name;
+    if (resources::cluster(session, name).await).is_ok_and(|cluster| cluster.is_observed()) {
+        io.hint(
+            format!("Warning: the change waits, because TalosCluster {name} is in Observe mode. To see how to continue:"),
+            ichor("why", name),
+        );
+    }
 }
 
 fn is_stopped(operation: &TalosOperation) -> bool {

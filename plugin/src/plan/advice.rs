@@ -9,7 +9,7 @@ use ichor_diagnosis::{Finding, Group, Subject, findings};
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::plan::hold::{hold, lifted};
+use crate::plan::hold::hold;
 use crate::ui::format::Format;
 
 /// Renders the findings of one cluster that `is_shown` selects. Empty if the cluster cannot be read.
@@ -39,17 +39,17 @@ pub async fn explained<'a>(
     format: &Format,
 ) -> Vec<(Finding<'a>, Advice)> {
     let mut explained = Vec::new();
-    for mut matter in matters {
-        let advice = advise(session, &mut matter, group, format).await;
+    for matter in matters {
+        let advice = advise(session, &matter, group, format).await;
         explained.push((matter, advice));
     }
     explained
 }
 
-/// The advice for `matter`, with the details that need further reads. They can also correct its cause.
+/// The advice for `matter`, with the details that need further reads.
 async fn advise(
     session: &Session,
-    matter: &mut Finding<'_>,
+    matter: &Finding<'_>,
     group: &Group<'_>,
     format: &Format,
 ) -> Advice {
@@ -57,7 +57,7 @@ async fn advise(
         return advice::of(matter, group, format);
     }
     if let Subject::Machine(machine) = matter.subject
-        && matter.on.reason == BlockedReason::LocalData
+        && matter.wait.reason == BlockedReason::LocalData
         && group.cluster.is_some_and(TalosCluster::is_local)
         && let Some(node) = resources::node_of(machine)
         && let Ok(seen) = Box::pin(ichor_storage::read(
@@ -76,20 +76,9 @@ async fn advise(
     }
     let is_draining = (matches!(matter.subject, Subject::Machine(_))
         || blocking_pod(matter).is_some())
-        && matter.on.reason == BlockedReason::DrainFailed;
+        && matter.wait.reason == BlockedReason::DrainFailed;
     if !is_draining || matter.is_held(group) {
         return advice::of(matter, group, format);
-    }
-    // The agent's report is from the time of the pause.
-    if matter.is_paused()
-        && group.cluster.is_some_and(ichor_api::TalosCluster::is_local)
-        && let Some(pod) = blocking_pod(matter)
-        && let Some(budget) = lifted(session, pod).await
-    {
-        matter.detail = None;
-        matter.on.message = format!(
-            "the drain has paused, but PodDisruptionBudget {budget} now allows an eviction"
-        );
     }
     match blocking_pod(matter) {
         Some(pod) => {
@@ -105,9 +94,8 @@ fn blocking_pod<'a>(matter: &Finding<'a>) -> Option<&'a DrainPodStatus> {
         Subject::Machine(machine) => machine,
         Subject::Operation(operation) => {
             let mut entries = operation.status.as_ref()?.machines.iter();
-            let is_subject = |name: &str| {
-                name == matter.on.name || name_of(&operation.metadata) == matter.on.name
-            };
+            let is_subject =
+                |name: &str| name == matter.name || name_of(&operation.metadata) == matter.name;
             return entries.find_map(|entry| {
                 entry
                     .blocking_pod

@@ -226,7 +226,7 @@ pub async fn plan_in(
         ));
     }
     let restored = groups.first().and_then(findings::restore_hold);
-    let restored = restored.map(|hold| (BlockedReason::Restored, hold.on.message));
+    let restored = restored.map(|hold| (BlockedReason::Restored, hold.wait.message));
     let untrusted = cluster
         .as_ref()
         .and_then(|cluster| cluster.untrusted_etcd());
@@ -263,7 +263,7 @@ pub async fn plan_in(
     let is_about_data = plan
         .blocking()
         .first()
-        .is_some_and(|check| check.reason == Some(BlockedReason::LocalData));
+        .is_some_and(|check| check.reason() == Some(BlockedReason::LocalData));
     let evacuations = if is_about_data {
         &kept.evacuations[..]
     } else {
@@ -311,7 +311,7 @@ async fn is_only_node(session: &Session, node: Option<&str>, machines: usize) ->
 fn blocked_pod(plan: &Plan) -> Option<&PlanPod> {
     let mut blocking = plan.blocking().into_iter();
     blocking
-        .find(|check| check.reason != Some(BlockedReason::ClusterLockHeld))
+        .find(|check| check.reason() != Some(BlockedReason::ClusterLockHeld))
         .filter(|check| check.rule == Rule::Drain)?;
     plan.pods.iter().find(|pod| {
         pod.blocked_by
@@ -380,7 +380,7 @@ fn next(plan: &Plan, machine: &TalosMachine, group: &Group<'_>, format: &Format)
         );
     }
     match check
-        .reason
+        .reason()
         .filter(|reason| *reason != BlockedReason::ClusterLockHeld)
     {
         Some(reason) => advice::blocked(reason, machine, group, format),

@@ -16,13 +16,6 @@ pub async fn hold(session: &Session, pod: &DrainPodStatus) -> Hold {
     seen_hold(session, pod).await.unwrap_or(Hold::Other)
 }
 
-/// The name of the PodDisruptionBudget that blocked `pod`, if it now allows an eviction.
-pub async fn lifted<'p>(session: &Session, pod: &'p DrainPodStatus) -> Option<&'p str> {
-    let name = &pod.budget.as_ref()?.name;
-    let budget = read(session, &pod.namespace, "/apis/policy/v1", BUDGETS, name).await?;
-    (pod.since.is_some() && budget["status"]["disruptionsAllowed"].as_i64()? > 0).then_some(name)
-}
-
 async fn read(
     session: &Session,
     namespace: &str,

@@ -7,6 +7,7 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{
     BlockedReason, HEALTHY, MachineReadyReason, READY, REMOVAL as REMOVAL_CONDITION,
 };
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::NodeOperation;
 use ichor_api::{
     ConditionStatus, TalosCluster, TalosMachine, TalosOperation, TalosOperationSpec, names,
@@ -125,7 +126,7 @@ pub fn downtime(facts: &Facts<'_>) -> Option<String> {
     let ordinary = TalosOperation::new("", TalosOperationSpec::default());
     let request = Some(&ordinary);
     let checks = checks(&Facts { request, ..*facts });
-    let effect = match checks.iter().find(|c| c.prevents_downtime())?.reason {
+    let effect = match checks.iter().find(|c| c.prevents_downtime())?.reason() {
         Some(BlockedReason::LastWorker) => "workloads will have no Node to run on",
         _ => "the Kubernetes API will be down",
     };
@@ -140,10 +141,7 @@ pub fn is_unadopted(machine: &TalosMachine) -> bool {
 
 /// Creates a `cluster` check that blocks the removal.
 fn because(reason: BlockedReason, message: String) -> Check {
-    Check {
-        reason: Some(reason),
-        ..Check::new(Rule::Cluster, Verdict::Wait, message)
-    }
+    Check::wait(Rule::Cluster, reason, None, message)
 }
 
 fn allow_delete(facts: &Facts<'_>) -> Check {
@@ -304,9 +302,9 @@ fn safeguards(
             }
             (Safeguard::Peers, _) if facts.cordons.is_none() => continue,
             (Safeguard::LastWorker, _) if facts.may_override && !is_waived => Check {
-                message: format!(
+                cause: Obstacle::new(check.cause.reason, format!(
                     "{name} is the last worker, so workloads will have no Node to run on. The removal is allowed because you have the RBAC verb override"
-                ),
+                )),
                 ..check
             },
             _ => check,
@@ -341,10 +339,12 @@ fn unasked(machine: &TalosMachine, reboot: bool) -> Option<Check> {
         }
         _ => return None,
     };
-    Some(Check {
-        reason: Some(reason),
-        ..Check::new(Rule::Removal, Verdict::Wait, ready.message.clone())
-    })
+    Some(Check::wait(
+        Rule::Removal,
+        reason,
+        None,
+        ready.message.clone(),
+    ))
 }
 
 /// Whether both the Talos API and the Node are down, so that a removal will treat the machine as dead.
@@ -359,8 +359,8 @@ pub fn local_data(machine: &TalosMachine, seen: &local_data::Seen) -> (Check, Ve
     let mut check = local_data::local_data(name, seen, accepted);
     if is_dead(machine) && check.verdict != Verdict::Proceed {
         check.verdict = Verdict::Proceed;
-        check.reason = None;
-        check.message = format!(
+        check.cause.reason = ichor_api::reason::Reason::Unset;
+        check.cause.message = format!(
             "{name} has the only copy of {}, but is unreachable; the agent checks again if the machine comes back online",
             text::count(seen.kept.len(), "volume")
         );
@@ -538,7 +538,7 @@ fn live_etcd(mut check: Check, seen: &Seen, facts: &Facts<'_>) -> Check {
             format!("{} has no etcd member{}", target.machine, seen.age),
         );
     }
-    check.message.push_str(&seen.age);
+    check.cause.message.push_str(&seen.age);
     check
 }
 
@@ -609,10 +609,7 @@ fn lock(facts: &Facts<'_>, cluster: &TalosCluster) -> Check {
     }
     let held = lock_line(Some(&lock), facts.clock);
     let message = format!("the cluster lock is {held}{source}");
-    Check {
-        reason: Some(BlockedReason::ClusterLockHeld),
-        ..Check::new(rule, Verdict::Wait, message)
-    }
+    Check::wait(rule, BlockedReason::ClusterLockHeld, None, message)
 }
 
 /// Formats a holder identity, which has the form `purpose/kind/name/uid@agent`.

@@ -259,16 +259,17 @@ fn summary(pods: &[PlanPod], budgets_seen: bool) -> Check {
     check.before = Some(must_go);
     check.after = Some(blocked);
     if blocked == 0 {
-        check.message = format!("{} to evict, none blocked", text::count(must_go, "pod"));
+        check.cause.message = format!("{} to evict, none blocked", text::count(must_go, "pod"));
         if !budgets_seen {
             check
+                .cause
                 .message
                 .push_str(" (PodDisruptionBudgets were not checked)");
         }
         return check;
     }
     check.verdict = Verdict::Wait;
-    check.message = format!(
+    check.cause.message = format!(
         "{blocked} of {} cannot be evicted",
         text::count(must_go, "pod")
     );

@@ -193,7 +193,7 @@ fn resolve(plan: &mut Plan, reason: BlockedReason, message: &str) {
     for check in &mut plan.checks {
         // For a user with the verb override, the last-worker check passes with a warning.
         let is_waived = reason == BlockedReason::LastWorker && check.rule == Rule::LastWorker;
-        if check.reason == Some(reason) || is_waived {
+        if check.reason() == Some(reason) || is_waived {
             *check = Check::new(check.rule, Verdict::Proceed, message);
         }
     }

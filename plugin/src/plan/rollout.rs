@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ichor_api::conditions::{BlockedReason, MachineReadyReason};
+use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_diagnosis::advice::{AUTOMATIC, Advice};
 use ichor_fleet::Request;
@@ -194,9 +195,16 @@ fn add_wait(plan: &mut Plan, wait: &Wait, limit: usize) {
         | Wait::Patches(_)
         | Wait::Queue(..) => (Rule::Alone, wait.to_string(), AUTOMATIC),
     };
+    let mut cause = Obstacle {
+        message,
+        ..wait.into()
+    };
+    if rule == Rule::Alone {
+        cause.reason = BlockedReason::Yielded.into();
+    }
     plan.checks.push(Check {
-        reason: (rule == Rule::Alone).then_some(BlockedReason::Yielded),
-        ..Check::new(rule, Verdict::Wait, message)
+        cause,
+        ..Check::new(rule, Verdict::Wait, "")
     });
     if plan.verdict == Verdict::Proceed {
         (plan.verdict, plan.next) = (Verdict::Wait, Some(Advice::note(next)));

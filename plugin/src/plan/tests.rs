@@ -121,7 +121,7 @@ fn surplus_control_plane_can_be_removed() {
     );
     assert_eq!(check(&plan, "quorum").before, Some(4));
     assert_eq!(check(&plan, "quorum").after, Some(3));
-    assert!(check(&plan, "live-etcd").message.contains("12s"));
+    assert!(check(&plan, "live-etcd").cause.message.contains("12s"));
 }
 
 #[test]
@@ -131,6 +131,7 @@ fn missing_allow_delete_passes_because_remove_sets_it() {
     assert_eq!(verdict(&plan, "allow-delete"), Verdict::Proceed);
     assert!(
         check(&plan, "allow-delete")
+            .cause
             .message
             .contains("kubectl ichor remove")
     );
@@ -138,6 +139,7 @@ fn missing_allow_delete_passes_because_remove_sets_it() {
         Some([(names::ALLOW_DELETE.to_owned(), "true".to_owned())].into());
     assert!(
         !check(&scene.plan("cp-1"), "allow-delete")
+            .cause
             .message
             .contains("kubectl ichor remove")
     );
@@ -171,7 +173,7 @@ fn etcd_status_is_stale_after_two_minutes() {
     let plan = scene.plan("cp-1");
     assert_eq!(verdict(&plan, "live-etcd"), Verdict::Wait);
     assert!(
-        check(&plan, "live-etcd").message.contains("2m1s"),
+        check(&plan, "live-etcd").cause.message.contains("2m1s"),
         "{plan:#?}"
     );
     scene.etcd().observed_at = None;
@@ -213,7 +215,7 @@ fn unhealthy_voter_must_be_removed_first() {
     sick.unhealthy_since = Some(ago(600));
     let plan = scene.plan("cp-1");
     assert_eq!(verdict(&plan, "live-etcd"), Verdict::Wait);
-    assert!(check(&plan, "live-etcd").message.contains("cp-4"));
+    assert!(check(&plan, "live-etcd").cause.message.contains("cp-4"));
     // The unhealthy voter itself can be removed, because that repairs the cluster.
     assert_eq!(verdict(&scene.plan("cp-4"), "live-etcd"), Verdict::Proceed);
     assert_eq!(
@@ -256,7 +258,7 @@ fn missing_leader_waits_and_lost_quorum_refuses() {
     let plan = scene.plan("cp-1");
     assert_eq!(verdict(&plan, "live-etcd"), Verdict::Refuse);
     assert_eq!(
-        check(&plan, "live-etcd").reason,
+        check(&plan, "live-etcd").reason(),
         Some(BlockedReason::QuorumLost)
     );
 }
@@ -270,6 +272,7 @@ fn quorum_loss_reported_by_the_agent_is_trusted() {
     assert_eq!(verdict(&plan, "live-etcd"), Verdict::Wait);
     assert!(
         check(&plan, "live-etcd")
+            .cause
             .message
             .contains("192.0.2.1: silent")
     );
@@ -295,7 +298,7 @@ fn unowned_and_doubly_owned_members_are_reported() {
     scene.etcd().members.push(stray);
     let plan = scene.plan("cp-1");
     assert_eq!(verdict(&plan, "member-owners"), Verdict::Wait);
-    assert!(check(&plan, "member-owners").message.contains("cp-9"));
+    assert!(check(&plan, "member-owners").cause.message.contains("cp-9"));
 
     let mut scene = Scene::of(four());
     let twice = scene.machine("cp-2").identity();
@@ -303,6 +306,7 @@ fn unowned_and_doubly_owned_members_are_reported() {
     let plan = scene.plan("cp-1");
     assert!(
         check(&plan, "member-owners")
+            .cause
             .message
             .contains("cp-2 and cp-3"),
         "{plan:#?}"
@@ -350,18 +354,20 @@ fn held_lock_waits_and_reports_holder_and_age() {
     assert_eq!(check.verdict, Verdict::Wait);
     assert!(
         check
+            .cause
             .message
             .contains("while TalosMachine cp-4 is being removed")
-            && check.message.contains("agent pod-1")
-            && check.message.contains("for 90s")
-            && check.message.contains("renewed 30s ago"),
+            && check.cause.message.contains("agent pod-1")
+            && check.cause.message.contains("for 90s")
+            && check.cause.message.contains("renewed 30s ago"),
         "{}",
-        check.message
+        check.cause.message
     );
     // A holder identity in an unknown format still holds the lock.
     scene.lock = lease("somebody");
     assert!(
         super::tests::check(&scene.plan("cp-1"), "lock")
+            .cause
             .message
             .contains("somebody")
     );
@@ -388,6 +394,7 @@ fn unreadable_lease_falls_back_to_the_reported_lock() {
     assert_eq!(verdict(&plan, "lock"), Verdict::Wait);
     assert!(
         check(&plan, "lock")
+            .cause
             .message
             .contains("while TalosMachine cp-4 is being removed")
     );
@@ -409,7 +416,12 @@ fn removing_the_last_worker_requires_override() {
     scene.may_override = true;
     let plan = scene.plan("worker-1");
     assert_eq!(verdict(&plan, "last-worker"), Verdict::Proceed);
-    assert!(check(&plan, "last-worker").message.contains("override"));
+    assert!(
+        check(&plan, "last-worker")
+            .cause
+            .message
+            .contains("override")
+    );
 }
 
 #[test]
@@ -423,13 +435,13 @@ fn missing_or_replaced_cluster_blocks_removal() {
     let plan = scene.plan("cp-1");
     assert_eq!(verdict(&plan, "cluster"), Verdict::Wait);
     assert_eq!(
-        check(&plan, "cluster").reason,
+        check(&plan, "cluster").reason(),
         Some(BlockedReason::ClusterReplaced)
     );
     scene.cluster = None;
     let plan = scene.plan("cp-1");
     assert_eq!(
-        check(&plan, "cluster").reason,
+        check(&plan, "cluster").reason(),
         Some(BlockedReason::ClusterMissing)
     );
 }
@@ -458,7 +470,7 @@ fn removal_in_progress_reports_its_reason() {
     );
     let plan = scene.plan("cp-1");
     assert_eq!(verdict(&plan, "removal"), Verdict::Wait);
-    assert!(check(&plan, "removal").message.contains("Held"));
+    assert!(check(&plan, "removal").cause.message.contains("Held"));
 }
 
 // --- pods -------------------------------------------------------------------------
@@ -535,7 +547,7 @@ fn pdb_that_allows_a_disruption_does_not_block() {
         ..DrainOptions::default()
     };
     let (check, _) = judge(&seen(vec![budget("web", 1)]), &options);
-    assert_eq!(check.verdict, Verdict::Proceed, "{}", check.message);
+    assert_eq!(check.verdict, Verdict::Proceed, "{}", check.cause.message);
 }
 
 #[test]
@@ -612,7 +624,7 @@ fn local_data_on_a_dead_machine_does_not_block() {
     );
     let (check, lost) = super::judge::local_data(&machine, &seen);
     assert_eq!((check.verdict, lost.len()), (Verdict::Proceed, 0));
-    insta::assert_snapshot!(check.message);
+    insta::assert_snapshot!(check.cause.message);
 }
 
 #[test]

@@ -38,26 +38,39 @@ fn urgency(pod: &DrainPodStatus) -> u8 {
 pub fn by_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Finding<'a>> {
     of_an_operation(machine, group).filter(|matter| {
         !machine.is_being_deleted()
-            && matches!(matter.on.reason, Reason::Drain | Reason::DrainFailed)
+            && matches!(matter.wait.reason, Reason::Drain | Reason::DrainFailed)
     })
+}
+
+/// The pods that the operation of `matter` has recorded for its drain.
+fn recorded<'a>(matter: &Finding<'a>) -> Option<&'a DrainStatus> {
+    let Subject::Operation(operation) = matter.subject else {
+        return None;
+    };
+    operation.entry(&matter.name)?.drain.as_deref()
 }
 
 /// Describes the drain of `machine`.
 pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<String> {
     let Some(matter) = by_operation(machine, group) else {
-        return escaped(for_removal(machine, format));
+        return escaped(describe(machine, machine.drain_under_way(), format));
     };
+    if let Some(drain) = recorded(&matter).filter(|drain| drain.remaining > 0) {
+        let mut lines = escaped(describe(machine, Some(drain), format));
+        lines.insert(0, matter.headline(format.clock));
+        return lines;
+    }
     let mut lines = vec![matter.headline(format.clock), matter.cause()];
     lines.extend(advice::of(&matter, group, format).lines());
     lines
 }
 
-fn for_removal(machine: &TalosMachine, format: &Format) -> Vec<String> {
+fn describe(machine: &TalosMachine, drain: Option<&DrainStatus>, format: &Format) -> Vec<String> {
     let clock = format.clock;
     let name = name_of(&machine.metadata);
     let here = format.given.at(namespace_of(&machine.metadata));
     let node = node_of(machine).unwrap_or_else(|| "unknown".to_owned());
-    let Some(drain) = machine.drain_under_way() else {
+    let Some(drain) = drain else {
         let state = if machine.is_drained() {
             "is drained"
         } else if machine.is_being_deleted() {
@@ -105,11 +118,23 @@ fn for_removal(machine: &TalosMachine, format: &Format) -> Vec<String> {
     if let more @ 1.. = drain.remaining - shown {
         lines.push(format!("and {more} more"));
     }
-    lines.extend([
-        String::new(),
-        "To see how to unblock the drain:".to_owned(),
-        format!("  {}{here}", ichor("why", name)),
-    ]);
+    let is_leaving = |pod: &DrainPodStatus| {
+        matches!(
+            pod.reason,
+            Reason::Terminating
+                | Reason::Waiting
+                | Reason::LastReplica
+                | Reason::Agent
+                | Reason::GracePeriod
+        )
+    };
+    if !drain.pods.iter().all(is_leaving) {
+        lines.extend([
+            String::new(),
+            "To see how to unblock the drain:".to_owned(),
+            format!("  {}{here}", ichor("why", name)),
+        ]);
+    }
     lines
 }
 
@@ -126,7 +151,7 @@ pub struct Report<'a> {
     drain: Option<DrainStatus>,
 }
 
-/// An operation reports its drain in a condition, without a list of pods.
+/// The operation that drains the machine.
 #[derive(Serialize)]
 struct OperationDrain<'a> {
     operation: &'a str,
@@ -136,11 +161,13 @@ struct OperationDrain<'a> {
 
 /// The report that `-o json` prints.
 pub fn report<'a>(machine: &'a TalosMachine, group: &Group<'a>) -> Report<'a> {
-    let operation = by_operation(machine, group).and_then(|matter| match matter.subject {
+    let matter = by_operation(machine, group);
+    let recorded = matter.as_ref().and_then(recorded).cloned();
+    let operation = matter.and_then(|matter| match matter.subject {
         Subject::Operation(operation) => Some(OperationDrain {
             operation: name_of(&operation.metadata),
-            reason: matter.on.reason,
-            message: matter.on.message,
+            reason: matter.wait.reason,
+            message: matter.wait.message,
         }),
         _ => None,
     });
@@ -149,7 +176,7 @@ pub fn report<'a>(machine: &'a TalosMachine, group: &Group<'a>) -> Report<'a> {
         machine: name_of(&machine.metadata),
         node: node_of(machine),
         draining: drain.is_some() || operation.is_some(),
-        drain: operation.is_none().then(|| drain.unwrap_or_default()),
+        drain: recorded.or_else(|| operation.is_none().then(|| drain.unwrap_or_default())),
         operation,
     }
 }

@@ -163,7 +163,7 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
     if findings::unready(machine).is_none()
         && let Some(matter) = findings::configuration(machine)
     {
-        lines.push(format!("Configuration: {}", matter.on.message));
+        lines.push(format!("Configuration: {}", matter.wait.message));
     }
     lines.push(place(machine, group));
     let status = machine.status.as_ref();

@@ -72,7 +72,7 @@ pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<S
         Verdict::Refuse => (AnsiColor::Red, "No"),
     };
     let rest = match blocking.first() {
-        Some(first) => format!(": {}.", first.message),
+        Some(first) => format!(": {}.", first.cause.message),
         None => format!(": {name} can be {done}."),
     };
     let headline = format.headline(colour, word, &rest);
@@ -82,11 +82,11 @@ pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<S
         lines.extend(tables(plan, format.width));
     } else {
         let others = blocking.iter().skip(1);
-        lines.extend(others.map(|check| format!("Also: {}.", check.message)));
+        lines.extend(others.map(|check| format!("Also: {}.", check.cause.message)));
         let is_last = |check: &&Check| check.rule == Rule::LastWorker && check.after == Some(0);
         let passing = plan.checks.iter().filter(|check| check.passes());
         let worth_knowing = passing.filter(|check| check.rule == Rule::Drain || is_last(check));
-        lines.extend(worth_knowing.map(|check| format!("{}.", check.message)));
+        lines.extend(worth_knowing.map(|check| format!("{}.", check.cause.message)));
         lines.extend(pod_lines(plan, |pod| {
             pod.blocked_by.is_some() || pod.has_note
         }));
@@ -133,7 +133,7 @@ fn pod_lines(plan: &Plan, is_shown: impl Fn(&PlanPod) -> bool) -> Vec<String> {
 /// An indented line for each blocking check, followed by the pods that cannot be evicted.
 pub fn causes(plan: &Plan) -> Vec<String> {
     let checks = plan.blocking().into_iter();
-    let checks = checks.map(|check| format!("  {}", check.message));
+    let checks = checks.map(|check| format!("  {}", check.cause.message));
     escaped(checks.chain(pod_lines(plan, |pod| pod.blocked_by.is_some())))
 }
 
@@ -178,7 +178,7 @@ fn tables(plan: &Plan, width: Option<usize>) -> Vec<String> {
             word(check.verdict).to_owned(),
             number(check.before),
             number(check.after),
-            check.message.clone(),
+            check.cause.message.clone(),
         ]);
     }
     let mut lines = rules.folded(width);
@@ -258,7 +258,7 @@ impl RolloutPlan {
                     .to_string(),
                 plan.blocking()
                     .first()
-                    .map(|check| check.message.clone())
+                    .map(|check| check.cause.message.clone())
                     .unwrap_or_default(),
             ]);
         }

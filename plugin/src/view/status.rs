@@ -379,9 +379,9 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
         .iter()
         .filter(|matter| matter.needs_action(group))
         .partition(|matter| matches!(matter.subject, Subject::Cluster));
-    let mut names: Vec<&str> = of_machines.iter().map(|m| m.on.name.as_str()).collect();
+    let mut names: Vec<&str> = of_machines.iter().map(|m| m.name.as_str()).collect();
     if names.is_empty() {
-        names.extend(of_cluster.iter().map(|m| m.on.reason.as_str()));
+        names.extend(of_cluster.iter().map(|m| m.wait.reason.as_str()));
     }
     let mut seen = std::collections::BTreeSet::new();
     names.retain(|name| seen.insert(*name));
@@ -402,7 +402,7 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
         return told(AnsiColor::Yellow, "needs action", &rest);
     }
     if let Some(damaged) = matters.iter().find(|matter| matter.is_urgent(group)) {
-        let rest = format!(": {} has not recovered yet{quorum}", damaged.on.name);
+        let rest = format!(": {} has not recovered yet{quorum}", damaged.name);
         told(AnsiColor::Yellow, "waiting", &rest)
     } else if let Some(activity) = activity(group) {
         told(AnsiColor::Green, &activity, &quorum)
@@ -482,7 +482,7 @@ fn without_quorum(group: &Group<'_>, matters: &[Finding<'_>]) -> Option<String> 
     }
     let says = |reason: ClusterReason| {
         let mut matters = matters.iter();
-        matters.any(|m| matches!(m.subject, Subject::Cluster) && m.on.reason == reason)
+        matters.any(|m| matches!(m.subject, Subject::Cluster) && m.wait.reason == reason)
     };
     let all = group.control_planes().count();
     let silent = advice::silent(group);
@@ -573,7 +573,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
                 && is_ready(machine)
                 && restriction(machine).is_none()
                 && !all.iter().any(|matter| {
-                    matter.on.name == name
+                    matter.name == name
                         && (matter.needs_action(group)
                             || !matches!(matter.subject, Subject::Configuration(_)))
                 })
@@ -634,7 +634,7 @@ fn first_step(matters: &[Finding<'_>], group: &Group<'_>, format: &Format) -> Ve
     let first = first
         .filter(|matter| !matter.is_held(group) && group.agents_silence(format.clock).is_none());
     // Only `why` reads the storage, and so knows whether the data can be moved instead of lost.
-    let first = first.filter(|matter| matter.on.reason != BlockedReason::LocalData);
+    let first = first.filter(|matter| matter.wait.reason != BlockedReason::LocalData);
     let advice = first.and_then(|matter| advice::of(matter, group, format).first());
     let advice = advice.filter(|advice| {
         advice

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ichor_api::restore::HeldWork;
 use ichor_diagnosis::advice::Advice;
-use ichor_diagnosis::{Activity, Finding, Group, Subject};
+use ichor_diagnosis::{Finding, Group, Subject};
 use ichor_text::abridged;
 use serde::Serialize;
 
@@ -22,14 +22,14 @@ pub fn paragraphs(explained: &[(Finding<'_>, Advice)], format: &Format) -> Vec<V
     // Findings that differ only in their object's name. The first ones stand for the rest.
     let mut alike: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     let explained = explained.iter().filter(|(matter, advice)| {
-        let on = &matter.on;
-        let shape = [&on.message, &advice.text].map(|text| text.replace(&on.name, ""));
-        let names = alike.entry((on.reason, shape)).or_default();
+        let (name, wait) = (matter.name.as_str(), &matter.wait);
+        let shape = [&wait.message, &advice.text].map(|text| text.replace(name, ""));
+        let names = alike.entry((wait.reason, shape)).or_default();
         let has_own_command = advice
             .command
             .iter()
-            .any(|command| command.split(' ').any(|word| word == on.name));
-        names.extend(has_own_command.then_some(on.name.as_str()));
+            .any(|command| command.split(' ').any(|word| word == name));
+        names.extend(has_own_command.then_some(name));
         !has_own_command || names.len() <= EXAMPLES
     });
     for (matter, advice) in explained {
@@ -50,7 +50,7 @@ pub fn paragraphs(explained: &[(Finding<'_>, Advice)], format: &Format) -> Vec<V
         let others: Vec<_> = matters
             .iter()
             .skip(CAUSES)
-            .map(|m| m.on.name.as_str())
+            .map(|m| m.name.as_str())
             .collect();
         if !others.is_empty() {
             lines.push(format!("Also affected: {}", abridged(&others, 20)));
@@ -85,7 +85,7 @@ struct Item<'a> {
     namespace: &'a str,
     cluster: &'a str,
     #[serde(flatten)]
-    activity: Activity,
+    finding: Finding<'a>,
     needs_attention: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     operation: Option<&'a str>,
@@ -108,7 +108,7 @@ impl<'a> Report<'a> {
                 _ => None,
             },
             held: is_hold.then(|| group.held()),
-            activity: matter.on,
+            finding: matter,
             advice,
         });
     }

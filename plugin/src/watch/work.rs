@@ -99,7 +99,7 @@ fn awaits_manual_reboot(name: &str, group: &Group<'_>) -> bool {
         .machines
         .iter()
         .filter_map(|m| findings::configuration(m))
-        .map(|finding| finding.on.reason)
+        .map(|finding| finding.wait.reason)
         .peekable();
     let waits = match group.patch(name) {
         Some(patch) => readiness(patch).is_some_and(|r| r.reason == PatchReason::RebootPending),

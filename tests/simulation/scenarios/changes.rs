@@ -4,13 +4,13 @@ use ichor_fake_talos::installer::ImageFault;
 use serde_json::{Value, json};
 
 use super::steps::{
-    assert_mentions, break_network, crash_agents, create, delete, on_workers, prints, put_secret,
-    voters, without_workers,
+    assert_mentions, break_network, crash_agents, create, delete, end_request_faults,
+    fail_requests, on_workers, prints, put_secret, voters, without_workers,
 };
 use super::undo::{last_upgrade, undo_last};
 use super::{Topology, World, closed_window, scenario};
-use crate::api::resources::{HISTORY, MACHINE, OPERATION, PATCH};
-use crate::api::{items, text};
+use crate::api::resources::{CLUSTER, HISTORY, MACHINE, OPERATION, PATCH};
+use crate::api::{RequestFault, items, text};
 use crate::clock;
 use crate::world::Resumed::BySamePod;
 
@@ -303,6 +303,16 @@ fn a_release_installs_after_the_undo_of_its_failed_installation() {
             // Only a reboot shows whether the installer has changed the boot entry.
             world.excuse(crate::world::Invariant::RebootIsUseful);
             let [canary] = world.calls("Reboot").try_into().unwrap();
+            let mut versions = world.versions(OPERATION).into_iter();
+            let undo = versions
+                .rfind(|o| o["spec"]["rollback"].is_object())
+                .unwrap();
+            let entry = &undo["status"]["machines"][0];
+            assert_eq!(
+                (text(&entry["phase"]), text(&entry["reason"])),
+                ("Complete", "Complete"),
+                "{entry}"
+            );
 
             registry.set_fault("v1.14.2", None);
             world.types(upgrade).await;
@@ -310,6 +320,93 @@ fn a_release_installs_after_the_undo_of_its_failed_installation() {
             assert_eq!(world.machine(&canary).system().version, "v1.14.2");
         });
     }
+}
+
+#[test]
+fn an_undo_that_reboots_the_only_control_plane_twice_is_not_taken_for_a_restore() {
+    scenario(Topology::Single, async |world| {
+        world.edit_cluster(
+            json!({"talos": {"version": "v1.14.2"}, "rollout": {"allowDowntime": true}}),
+        );
+        world.operation_with("Installing").await;
+        world.types(&undo_last(world)).await;
+        // The record of boots lags behind the operation.
+        world
+            .until(10, "cp-1 reboots", || !world.calls("Reboot").is_empty())
+            .await;
+        let status = ["(PATCH|PUT) .*/talosclusters/demo/status"];
+        let _ = fail_requests(world, &status, RequestFault::Status(500), usize::MAX);
+        let is_requeued = || {
+            let all = world.versions(OPERATION);
+            let mut messages = all
+                .iter()
+                .map(|o| text(&o["status"]["machines"][0]["message"]));
+            messages.any(|message| message.contains("returns next"))
+        };
+        world
+            .until(10, "cp-1 gets a second turn", is_requeued)
+            .await;
+        // After a shorter outage, the raft index alone rules out a restore.
+        clock::minutes(16).await;
+        end_request_faults(world);
+        world.settle().await;
+        assert_eq!(world.calls("Reboot").len(), 2);
+        for cluster in world.versions(CLUSTER) {
+            let hold = &cluster["status"]["restoreDetection"]["hold"];
+            assert!(hold.is_null(), "{}", cluster["status"]["conditions"]);
+        }
+    });
+}
+
+#[test]
+fn an_upgrade_that_an_undo_has_stopped_is_listed_as_canceled() {
+    on_workers(2, async |world| {
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        world.operation_with("Drain").await;
+        let upgrade = last_upgrade(world);
+        world
+            .until(30, "a machine reboots", || {
+                !world.calls("Reboot").is_empty()
+            })
+            .await;
+        world.types(&undo_last(world)).await;
+        world.settle().await;
+        assert_eq!(records(world, &upgrade).await[0]["result"], "Canceled");
+    });
+}
+
+#[test]
+fn an_agent_that_records_an_undo_late_does_not_hold_the_restored_target() {
+    on_workers(1, async |world| {
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        world.settle().await;
+        let status = ["(PATCH|PUT) .*/talosclusters/demo/status"];
+        let _ = fail_requests(world, &status, RequestFault::Status(500), usize::MAX);
+        world.types(&undo_last(world)).await;
+        assert_eq!(world.cluster()["spec"]["talos"]["version"], "v1.14.1");
+        end_request_faults(world);
+        world.up_to_date("VersionsMatch").await;
+        for cluster in world.versions(CLUSTER) {
+            assert!(cluster["status"]["upgrade"]["hold"].is_null());
+        }
+    });
+}
+
+#[test]
+fn why_names_a_refused_patch_of_a_machine_that_awaits_a_reboot() {
+    on_workers(1, async |world| {
+        world.create_patch(
+            "env",
+            "worker",
+            &json!({"machine": {"env": {"BOOT_a": "1"}}}),
+        );
+        clock::minutes(10).await;
+        let guarded = json!({"machine": {"network": {"hostname": "other"}}});
+        world.create_patch("name", "worker", &guarded);
+        clock::minutes(10).await;
+        prints(world, "kubectl ichor why worker-1", 4, &["hostname"]).await;
+        delete(world, PATCH, "name");
+    });
 }
 
 #[test]

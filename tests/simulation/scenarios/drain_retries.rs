@@ -68,19 +68,54 @@ fn a_budget_that_the_uncordon_restores_causes_no_retry() {
 }
 
 #[test]
-fn why_drops_the_cause_of_a_paused_drain_when_it_has_ended() {
+fn every_reader_drops_the_cause_of_a_paused_drain_when_it_has_ended() {
     draining(2, json!({}), async |world| {
         until_paused(world).await;
         crate::clock::minutes(2).await;
-        let why = world.run_command("kubectl ichor why").await.stdout;
-        assert!(
-            why.contains("now allows an eviction") && !why.contains("is blocked"),
-            "{why}"
-        );
+        for view in ["why", "status", "status -o json", "status worker-1"] {
+            let text = world.run_command(&format!("kubectl ichor {view}")).await;
+            assert!(
+                text.stdout
+                    .contains("nothing blocks the eviction of pod default/db-")
+                    && !text.stdout.contains("blocked by"),
+                "{view}: {text:?}"
+            );
+        }
         world.follow_choice("DrainFailed", 1).await;
         world
             .until(2, "the drain is retried", || is_cordoned(world, "worker-1"))
             .await;
+    });
+}
+
+#[test]
+fn a_single_reboot_drops_the_cause_of_its_paused_drain_too() {
+    on_workers(2, async |world| {
+        super::steps::protect(world, "worker-1").await;
+        world.edit_cluster(json!({"drain": {"timeout": 60}}));
+        world.types("kubectl ichor reboot worker-1 --queue").await;
+        until_paused(world).await;
+        prints(world, "kubectl ichor status", 0, &["blocked by"]).await;
+        super::steps::free(world, "worker-1");
+        crate::clock::minutes(1).await;
+        prints(world, "kubectl ichor status", 0, &["nothing blocks"]).await;
+    });
+}
+
+#[test]
+fn drain_status_lists_the_pods_that_block_an_operation() {
+    draining(2, json!({}), async |world| {
+        world.operation_with("DrainFailed").await;
+        let parts = [
+            "pods evicted",
+            "NAMESPACE POD WHY BUDGET SINCE",
+            "Budget db (0 disruptions allowed; 1 healthy, 1 required)",
+        ];
+        prints(world, "kubectl ichor drain status worker-1", 0, &parts).await;
+        world.edit(BUDGET, "db", json!({"spec": {"minAvailable": 0}}));
+        world.settle().await;
+        let idle = ["is not being drained"];
+        prints(world, "kubectl ichor drain status worker-1", 0, &idle).await;
     });
 }
 

@@ -64,6 +64,29 @@ fn the_only_control_plane_is_checked_throughout_its_shutdown() {
     });
 }
 
+/// An agent that outlives the only control plane sees etcd go down.
+#[test]
+fn the_reboot_of_the_only_control_plane_is_seen_from_elsewhere() {
+    scenario_with(
+        Topology::Single,
+        |options, _| options.workers = 2,
+        async |world| {
+            world.faults().is_api_elsewhere = true;
+            let reboot = async {
+                Request::RebootControlPlane.make(world, "reboot").await;
+                world.reach("after-Reboot", "cp-1").await;
+                while !world.unfinished_operations().is_empty() {
+                    let time = clock::now().to_string();
+                    world.annotate(CLUSTER, "demo", "example.com/time", time);
+                    clock::seconds(2).await;
+                }
+                finish(world).await;
+            };
+            world.undisturbed(reboot).await;
+        },
+    );
+}
+
 /// The API server returns between the regular check and the patch's check in one reconcile.
 #[test]
 fn a_removal_ends_only_after_the_status_shows_the_restarted_api_server() {

@@ -209,6 +209,30 @@ fn an_automatic_upgrade_does_not_drain_the_last_node_that_accepts_pods() {
 }
 
 #[test]
+fn an_edit_that_replaces_a_setting_is_blamed_until_it_is_undone() {
+    with_network_check(AllPurpose, async |world| {
+        let edit = |flag| json!({"spec": {"patch": kubelet(flag).to_string()}});
+        world.create_patch("tune", "controlplane", &kubelet("kube-api-qps"));
+        world.settle().await;
+        world.faults().network_fails_with = Some("max-pods");
+        world.edit(PATCH, "tune", edit("max-pods"));
+        alerts(world, "NotRecovered").await;
+        let blame = ["last change of TalosConfigPatch tune is the cause"];
+        prints(world, "kubectl ichor why cp-2", 4, &blame).await;
+        world.edit(PATCH, "tune", edit("kube-api-qps"));
+        clock::seconds(5).await;
+        let why = world.run_command("kubectl ichor why").await.stdout;
+        assert!(
+            why.contains("has been undone") && !why.contains("undo it"),
+            "{why}"
+        );
+        clock::minutes(10).await;
+        world.settle().await;
+        clears(world).await;
+    });
+}
+
+#[test]
 fn a_bad_patch_stays_on_one_machine_and_is_undone_outside_the_window() {
     let at_boot = json!({"machine": {"env": {"BOOT_bad": "1"}}});
     for (part, patch, reason) in [

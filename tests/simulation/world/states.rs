@@ -11,8 +11,6 @@ use crate::api::resources::{CLUSTER, MACHINE, OPERATION, PATCH};
 use crate::api::{items, text};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// All views are compared in one of this many samples, or in every sample with `ICHOR_LONG`.
-const COMPARED: usize = 8;
 
 /// What the commands printed about the same objects.
 #[derive(Default)]
@@ -66,15 +64,13 @@ impl World {
     pub async fn undisturbed(&self, work: impl Future<Output = ()>) {
         let sample = async {
             let mut seen = self.revision();
-            for count in 0.. {
+            loop {
                 while seen == self.revision() {
                     tokio::time::sleep(SAMPLE_INTERVAL).await;
                 }
                 seen = self.revision();
                 self.check_no_alarm().await;
-                if count % COMPARED == 0 || std::env::var_os("ICHOR_LONG").is_some() {
-                    self.check_states().await;
-                }
+                self.check_states().await;
             }
         };
         tokio::select! { () = Box::pin(work) => {} () = Box::pin(sample) => {} }

@@ -126,7 +126,9 @@ async fn deletion(
         health(&cluster, name),
     );
     if machine.is_control_plane() && !declared.passes() {
-        admitted.warnings.push(will_wait(name, &declared.message));
+        admitted
+            .warnings
+            .push(will_wait(name, &declared.cause.message));
     }
     admitted
         .warnings

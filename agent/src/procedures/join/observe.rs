@@ -162,7 +162,7 @@ pub(super) async fn observe(
         refused = prepared
             .checked
             .failed()
-            .map(|check| (JoiningReason::EtcdUnhealthy, check.message.clone()));
+            .map(|check| (JoiningReason::EtcdUnhealthy, check.cause.message.clone()));
         removal = Some(prepared);
     }
     Ok(Observed {

@@ -320,7 +320,7 @@ fn begin(s: &Snapshot) -> Step {
         _ => {}
     }
     if let Some(check) = s.checks.iter().find(|check| !check.passes()) {
-        let reason = check.reason.unwrap_or(BlockedReason::Held);
+        let reason = check.reason().unwrap_or(BlockedReason::Held);
         return blocked(reason, check.to_string());
     }
     if let Some(wait) = s.storage.clone() {
@@ -435,6 +435,9 @@ fn back(s: &Snapshot, left: &str) -> Step {
             return Step::Install(InstallStep::Pause(failure.clone()));
         }
         _ if s.install == InstallFact::Passed => return Step::Install(InstallStep::Requeue),
+        _ if s.install == InstallFact::Returned => {
+            return Step::Install(InstallStep::AcceptReturn);
+        }
         _ if s.install == InstallFact::FellBack => {
             "the machine did not boot the installed image".to_owned()
         }

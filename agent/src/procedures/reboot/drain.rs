@@ -17,7 +17,21 @@ use crate::probe::facts::DrainFact;
 use crate::probe::node::own_namespace;
 use crate::runtime::context::Context;
 use crate::runtime::time::{elapsed, minutes};
+use ichor_api::machine::DrainStatus;
 use ichor_api::reason::Reason;
+
+/// How many pods an operation lists for a drain that makes progress. Many machines can drain at once.
+const LEAVING: usize = 5;
+
+/// Omits the time of the pass, so that a blocked drain causes no writes.
+fn stored(pass: &DrainPass, most_pods: usize) -> DrainStatus {
+    DrainStatus {
+        last_pass_at: None,
+        rules_version: None,
+        pods: pass.status.pods.iter().take(most_pods).cloned().collect(),
+        ..pass.status.clone()
+    }
+}
 
 impl DrainReport for Observed {
     const FAIL_POINT: &str = "reboot-after-cordon";
@@ -34,6 +48,7 @@ impl DrainReport for Observed {
             let remaining = count(pass.status.remaining, "pod");
             format!("draining Node {node}: {remaining} left")
         });
+        self.drain = Some(stored(pass, LEAVING));
         self.operation = report(ctx, self, Running, Reason::Drain, &message, None).await?;
         Ok(())
     }
@@ -133,6 +148,7 @@ pub(super) async fn drain(
         .find(|pod| pod.budget.is_some())
         .or(pods.first())
         .cloned();
+    observed.drain = Some(stored(&pass, pods.len()));
     report(ctx, observed, Running, Reason::DrainFailed, &message, None).await?;
     let limit = ctx.settings.automatic_drain_wait;
     let blocked_for = observed.orders.blocked_since.as_ref().map(elapsed);

@@ -69,6 +69,8 @@ pub struct Inputs {
     pub baseline: Option<Box<Recovery>>,
     /// Set by a drain that is blocked.
     pub blocking_pod: Option<ichor_api::machine::DrainPodStatus>,
+    /// The result of the last drain pass, as the operation stores that result.
+    pub drain: Option<ichor_api::machine::DrainStatus>,
 }
 
 impl Inputs {
@@ -226,6 +228,7 @@ pub(super) async fn observe(
         lost: Vec::new(),
         baseline: None,
         blocking_pod: None,
+        drain: None,
     });
     Box::pin(probe(ctx, run, &mut observed, &machines, now)).await?;
     Box::pin(install::observe(ctx, &mut observed)).await;

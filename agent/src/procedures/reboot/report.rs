@@ -29,6 +29,7 @@ pub(super) async fn report(
             .blocking_pod
             .as_ref()
             .filter(|_| reason == Reason::DrainFailed),
+        drain: observed.drain.as_ref(),
         ..Progress::new(&observed.snapshot.machine, phase, reason, message)
     };
     record(ctx, observed, progress).await

@@ -264,7 +264,7 @@ fn refused(s: &Snapshot) -> Option<Step> {
     }
     let check = s.checks.iter().find(|c| c.verdict != Verdict::Proceed)?;
     Some(Step::Blocked {
-        reason: check.reason.unwrap_or(BlockedReason::Held),
+        reason: check.reason().unwrap_or(BlockedReason::Held),
         message: check.to_string(),
         undo_cordon: true,
     })
@@ -542,7 +542,7 @@ fn last_leave(s: &Snapshot, etcd: &LiveEtcd, member_id: u64) -> Step {
     let check = live_etcd(etcd, target, 0);
     if !check.passes() {
         return blocked(
-            check.reason.unwrap_or(BlockedReason::EtcdUnhealthy),
+            check.reason().unwrap_or(BlockedReason::EtcdUnhealthy),
             check.to_string(),
         );
     }

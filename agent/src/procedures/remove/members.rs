@@ -22,7 +22,7 @@ pub(super) fn listed_members(s: &Snapshot) -> Result<&Members, Step> {
                 0,
             );
             Err(blocked(
-                check.reason.unwrap_or(BlockedReason::EtcdUnreachable),
+                check.reason().unwrap_or(BlockedReason::EtcdUnreachable),
                 check.to_string(),
             ))
         }

@@ -43,9 +43,9 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, cache: &Cache) -> fmt:
             let labels = [
                 ("namespace", group.namespace.to_owned()),
                 ("cluster", group.name.to_owned()),
-                ("kind", finding.on.kind.to_owned()),
-                ("name", finding.on.name),
-                ("reason", finding.on.reason.to_string()),
+                ("kind", finding.subject.kind().to_owned()),
+                ("name", finding.name),
+                ("reason", finding.wait.reason.to_string()),
             ];
             gauges.get_or_create(&labels).set(1);
         }

@@ -180,7 +180,8 @@ async fn ended_by_ichor(
         .into_iter()
         .filter_map(|operation| operation.status)
         .flat_map(|status| status.machines)
-        .filter_map(|machine| machine.boot_id);
+        .flat_map(|machine| [machine.boot_id, machine.earlier_boot_id])
+        .flatten();
     let in_flight = machines
         .iter()
         .filter_map(|machine| machine.intent())

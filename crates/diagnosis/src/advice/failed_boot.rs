@@ -20,13 +20,13 @@ const MAX_CHOICES: usize = 3;
 impl Advisor<'_> {
     /// Adds the patches to `advice`, before any offer to remove the machine.
     pub(super) fn with_failed_boot(&self, matter: &Finding<'_>, mut advice: Advice) -> Advice {
-        let is_etcd = matter.on.reason == Reason::EtcdUnhealthy;
+        let is_etcd = matter.wait.reason == Reason::EtcdUnhealthy;
         let concerns = |machine: &&&TalosMachine| match matter.subject {
             Subject::Machine(_)
             | Subject::ControlPlane(_)
             | Subject::Operation(_)
             | Subject::Damaged(_)
-                if name_of(&machine.metadata) == matter.on.name =>
+                if name_of(&machine.metadata) == matter.name =>
             {
                 true
             }

@@ -28,18 +28,14 @@ impl Advisor<'_> {
         }
         // Admission refuses a second control plane while the count is 1.
         if machine.is_control_plane()
-            && group
-                .cluster
-                .is_some_and(|c| c.spec.control_plane.count == 1)
+            && let Some(cluster) = group.cluster.filter(|c| c.spec.control_plane.count == 1)
             && group.machines.iter().any(|m| counts_as_approved(m))
         {
-            let patch = json!({"spec": {"controlPlane": {"count": 3}}});
-            return self.run(
-                format!("{name} cannot be approved while spec.controlPlane.count is 1. To grow to three control planes, raise the count first:"),
-                Command::new("kubectl patch tcl")
-                    .arg(group.name)
-                    .merge_patch(&patch),
+            let text = format!(
+                "{name} cannot be approved while spec.controlPlane.count is 1. To grow to three control planes, raise the count first"
             );
+            let spec = json!({"controlPlane": {"count": 3}});
+            return super::edit(("tcl", cluster), &text, &spec, &self.here);
         }
         self.run(
             format!("{name} is waiting for approval. To approve it:"),

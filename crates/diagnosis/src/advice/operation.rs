@@ -17,7 +17,7 @@ use crate::operation::{action, reset_machine};
 
 impl Advisor<'_> {
     pub(super) fn operation(&self, operation: &TalosOperation, matter: &Finding<'_>) -> Advice {
-        let (name, machine) = (name_of(&operation.metadata), &matter.on.name);
+        let (name, machine) = (name_of(&operation.metadata), &matter.name);
         let action = action(operation);
         if operation.phase() == OperationPhase::Failed {
             let text = if operation.is_automatic() {
@@ -33,10 +33,10 @@ impl Advisor<'_> {
                 name,
             );
         }
-        if let Some(gate) = RolloutReason::of(matter.on.reason) {
+        if let Some(gate) = RolloutReason::of(matter.wait.reason) {
             return self.gate(gate, operation);
         }
-        let reason = Reason::of(matter.on.reason);
+        let reason = Reason::of(matter.wait.reason);
         if reason == Some(Reason::ReadsTooSlow) && operation.phase() == OperationPhase::Paused {
             return self.run(
                 "An API responded slowly, so the request was not sent. To retry:",
@@ -51,7 +51,7 @@ impl Advisor<'_> {
         let control_planes = self.group.control_planes();
         let protected = match reason {
             Some(Reason::LastWorker) => Some("last worker"),
-            _ if matter.on.reason == Cause::DowntimeNotAllowed => Some("only control plane"),
+            _ if matter.wait.reason == Cause::DowntimeNotAllowed => Some("only control plane"),
             Some(Reason::EtcdUnhealthy) if control_planes.count() == 1 => {
                 Some("only control plane")
             }
@@ -80,7 +80,7 @@ impl Advisor<'_> {
             return self.cancel_operation(&text, name);
         }
         let is_stopped = matter.needs_action(self.group);
-        let remedy = matter.on.reason.remedy().filter(|_| is_stopped);
+        let remedy = matter.wait.reason.remedy().filter(|_| is_stopped);
         let awaits_services = |m: &&&ichor_api::TalosMachine| {
             name_of(&m.metadata) == machine
                 && m.status.as_ref().is_some_and(|s| s.boot_wait.is_some())
@@ -131,7 +131,7 @@ impl Advisor<'_> {
         operation: &TalosOperation,
         matter: &Finding<'_>,
     ) -> Option<Advice> {
-        let name = &matter.on.name;
+        let name = &matter.name;
         let machines = || self.group.machines.iter().copied();
         let machine = machines().find(|m| name_of(&m.metadata) == name);
         let is_broken = |m: &&TalosMachine| {
@@ -155,7 +155,7 @@ impl Advisor<'_> {
                     Some(_)
                         if can_skip
                             && machine.is_some_and(|m| m.found_at().is_none())
-                            && matter.on.reason != Cause::IdentityMismatch =>
+                            && matter.wait.reason != Cause::IdentityMismatch =>
                     {
                         skip()
                     }
@@ -165,7 +165,7 @@ impl Advisor<'_> {
             }
             Remedy::RepairPeer => broken_peer().map(|peer| self.unready(peer)),
             Remedy::RepairCluster => Some(self.blocked(
-                Reason::of(matter.on.reason)?,
+                Reason::of(matter.wait.reason)?,
                 machine.or_else(|| machines().next())?,
             )),
             Remedy::UnblockDrain

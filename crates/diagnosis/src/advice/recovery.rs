@@ -16,9 +16,9 @@ use serde_json::json;
 
 use super::undo::has_image;
 use super::{AUTOMATIC, Advice, Advisor, edit, ichor, revert_patch};
-use crate::Group;
 use crate::objects::name_of;
 use crate::suspects::{Suspects, suspected};
+use crate::{Group, findings};
 
 impl Advisor<'_> {
     /// The advice for the machine whose losses block other machines.
@@ -191,6 +191,22 @@ impl Advisor<'_> {
         )
     }
 
+    /// The patches whose edit of a `changed` setting has been undone since the loss of `machine`.
+    fn undone_patches(&self, machine: &TalosMachine, changed: &[String]) -> Vec<&str> {
+        let lost_at = findings::damage(machine).and_then(|loss| loss.wait.since);
+        let undone = self.group.patches.iter().filter(|patch| {
+            let mut change = patch.status.iter().flat_map(|status| &status.change);
+            patch.metadata.namespace == machine.metadata.namespace
+                && patch.spec.cluster_ref == machine.spec.cluster_ref
+                && change.any(|change| {
+                    change.reverts
+                        && Some(&change.started_at) > lost_at.as_ref()
+                        && change.paths.iter().any(|path| changed.contains(path))
+                })
+        });
+        undone.map(|patch| name_of(&patch.metadata)).collect()
+    }
+
     /// Advice to revert the patches whose last change has damaged `machine`.
     pub(super) fn revert(&self, machine: &TalosMachine) -> Option<Advice> {
         let changed = &suspected(machine)?.entries;
@@ -217,6 +233,13 @@ impl Advisor<'_> {
             )));
         }
         let patches = Vec::from_iter(suspects.patches);
+        let undone = self.undone_patches(machine, changed);
+        if !undone.is_empty() && patches.iter().all(|name| undone.contains(name)) {
+            return Some(Advice::note(format!(
+                "The change of TalosConfigPatch {} has been undone. If that change was the cause, the machine recovers a few minutes after it has the earlier settings.",
+                undone.join(" and ")
+            )));
+        }
         let change = match &patches[..] {
             [] => format!("the removal of {removed}"),
             all => format!("the last change of TalosConfigPatch {}", all.join(" or ")),
@@ -252,7 +275,7 @@ pub fn next_at_risk<'a>(group: &Group<'a>, passed: &[&str]) -> Option<&'a str> {
         waiting.map(|entry| entry.name.as_str())
     });
     let is_waiting =
-        |m: &&&TalosMachine| crate::findings::configuration(m).is_some_and(|own| own.on.moving);
+        |m: &&&TalosMachine| crate::findings::configuration(m).is_some_and(|own| own.moving);
     let patched = group
         .machines
         .iter()

@@ -9,23 +9,23 @@ use crate::{Finding, Subject};
 
 impl Advisor<'_> {
     pub(super) fn wait(&self, matter: &Finding<'_>) -> Option<Advice> {
-        let reason = matter.on.reason;
+        let reason = matter.wait.reason;
         if reason == Reason::NoProgress {
             return Some(self.doctor("Fix the cause that the waiting work reports. If operations wait for each other, delete one of them. To check the agent:"));
         }
         if matter.is_overdue(self.group) {
             return Some(self.overdue(matter, reason));
         }
-        let first = ahead(matter, self.group)?.on;
+        let first = ahead(matter, self.group)?;
         let text = format!(
             "This work may wait until {} ({}) is resolved. To see how:",
-            first.name, first.reason
+            first.name, first.wait.reason
         );
         Some(self.run(text, ichor("why", &first.name)))
     }
 
     fn overdue(&self, matter: &Finding<'_>, reason: Reason) -> Advice {
-        let name = &matter.on.name;
+        let name = &matter.name;
         let machine = self.group.machine(name);
         match (matter.subject, machine) {
             (_, Some(machine)) if matches!(reason, Reason::Sent | Reason::ComingBack) => {

@@ -61,9 +61,9 @@ fn missing(group: &Group<'_>) -> Option<Finding<'static>> {
 /// Warnings for a prompt, about the state of a cluster that can block the work to be confirmed.
 pub fn obstacles(cluster: &TalosCluster, clock: Clock) -> Vec<String> {
     use ClusterReason::{AbandonedRemoval, NoMachines, NotWipedSeenAgain};
-    let blocks = |matter: &Finding<'_>| match ClusterReason::of(matter.on.reason) {
+    let blocks = |matter: &Finding<'_>| match ClusterReason::of(matter.wait.reason) {
         Some(reason) => !matches!(reason, AbandonedRemoval | NoMachines | NotWipedSeenAgain),
-        None => matter.on.reason == Reason::ObserveMode || matter.is_restore_hold(),
+        None => matter.wait.reason == Reason::ObserveMode || matter.is_restore_hold(),
     };
     let groups = crate::group([cluster], [], None);
     let found = groups.iter().flat_map(|group| {
@@ -102,7 +102,7 @@ pub(super) fn clusters_own<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
             // The teardown is reported separately.
             && condition.reason != ClusterReason::TearingDown
             && !super::expected::of_cluster(condition.reason, group)
-            && found.iter().all(|other| other.on.message != condition.message)
+            && found.iter().all(|other| other.wait.message != condition.message)
         {
             found.push(report(condition));
         }

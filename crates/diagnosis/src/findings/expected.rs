@@ -22,8 +22,8 @@ pub(crate) fn of_machine(finding: &Finding<'_>, group: &Group<'_>) -> bool {
     };
     let is_restarting =
         recent(machine, CONFIG_APPLIED, group).is_some_and(|c| c.reason == Reason::Sending);
-    let age = group.age(finding.on.since.as_ref());
-    match finding.on.reason {
+    let age = group.age(finding.wait.since.as_ref());
+    match finding.wait.reason {
         Reason::Deleting => age < RESPONSE,
         Reason::StaticPodNotReady => age < STARTUP && is_restarting,
         Reason::NodeNotReady => age < STARTUP && (is_restarting || is_new(machine, group)),
@@ -44,9 +44,26 @@ fn recent<'m>(machine: &'m TalosMachine, type_: &str, group: &Group<'_>) -> Opti
 /// Whether a condition of the cluster has `reason` only because work is in progress.
 pub(super) fn of_cluster(reason: Reason, group: &Group<'_>) -> bool {
     match reason {
+        Reason::EtcdUnhealthy
+        | Reason::EtcdUnreachable
+        | Reason::QuorumLost
+        | Reason::KubernetesUnreachable
+            if group.is_restarting_whole() =>
+        {
+            true
+        }
         Reason::EtcdUnhealthy => is_planned_outage(group),
         Reason::MachineUnknown => super::upgrade_plan(group).blockers.is_empty(),
         _ => false,
+    }
+}
+
+impl Group<'_> {
+    /// Whether an operation is restarting the only control plane. An agent in another cluster then
+    /// reports that etcd and the Kubernetes API are down.
+    pub(crate) fn is_restarting_whole(&self) -> bool {
+        let all: Vec<_> = self.control_planes().collect();
+        matches!(all[..], [only] if running_operation(only, self).is_some())
     }
 }
 

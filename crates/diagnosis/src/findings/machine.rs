@@ -36,7 +36,7 @@ pub(crate) fn removal(machine: &TalosMachine) -> Finding<'_> {
     };
     let mut finding = subject.reporting(name, step).since(since(machine, step));
     if let Some(operation) = machine.reset().map(|reset| &reset.operation) {
-        finding.on.message = format!("reset by TalosOperation {operation}: {}", step.message);
+        finding.wait.message = format!("reset by TalosOperation {operation}: {}", step.message);
     }
     finding.moving(machine.is(REMOVAL))
 }
@@ -106,15 +106,14 @@ pub fn configuration(machine: &TalosMachine) -> Option<Finding<'_>> {
 /// A refused change of an unhealthy machine, which may need that change in order to recover.
 pub(crate) fn refused_repair(machine: &TalosMachine) -> Option<Finding<'_>> {
     ichor_machine_config::repair::fault(machine)?;
-    configuration(machine).filter(|found| found.on.reason == ConfigurationReason::Refused)
+    configuration(machine).filter(|found| found.wait.reason == ConfigurationReason::Refused)
 }
 
 /// A configuration change that waits at a gate, under the reason of that gate.
 pub(crate) fn gated_configuration(machine: &TalosMachine) -> Option<Finding<'_>> {
     let obstacle = machine.configuration_obstacle()?;
-    let Finding { on, subject, .. } = configuration(machine)?;
-    let finding = subject.finding(&on.name, obstacle.reason, &obstacle.message);
-    Some(finding.since(&obstacle.since))
+    let Finding { name, subject, .. } = configuration(machine)?;
+    Some(subject.waiting(&name, obstacle.clone()))
 }
 
 /// The recorded losses of a machine. They need action only after those of an ordinary restart would have ended.
@@ -144,13 +143,13 @@ pub fn unreported_by<'a>(
     machine: &'a TalosMachine,
     group: &Group<'_>,
 ) -> Option<Finding<'a>> {
-    match step.on.reason {
+    match step.wait.reason {
         // The step itself names the pods, which take a moment after every reboot.
         Reason::AwaitingDaemonSets => damage(machine)
-            .filter(|loss| group.age(loss.on.since.as_ref()) >= Duration::from_mins(1)),
+            .filter(|loss| group.age(loss.wait.since.as_ref()) >= Duration::from_mins(1)),
         Reason::RolloutPaused if !super::has_moved(machine) => unready(machine)
             .or_else(|| control_plane(machine))
-            .filter(|fault| group.age(fault.on.since.as_ref()) >= RESTART)
+            .filter(|fault| group.age(fault.wait.since.as_ref()) >= RESTART)
             .or_else(|| damage(machine)),
         _ => None,
     }
@@ -163,8 +162,8 @@ pub fn unready(machine: &TalosMachine) -> Option<Finding<'_>> {
     let name = name_of(&machine.metadata);
     let mut finding = Subject::Machine(machine).reporting(name, ready);
     if is_off(machine) {
-        finding.on.reason = Reason::PoweredOff;
-        finding.on.message = format!("{name} is unreachable, and has the annotation may-be-off");
+        finding.wait.reason = Reason::PoweredOff;
+        finding.wait.message = format!("{name} is unreachable, and has the annotation may-be-off");
     }
     (!is_healthy).then_some(finding)
 }
@@ -189,8 +188,8 @@ pub(super) fn with_undone_release<'a>(
     group: &Group<'_>,
 ) -> Finding<'a> {
     if let Some(release) = undone_release(machine, group) {
-        let name = &finding.on.name;
-        finding.on.message = format!(
+        let name = &finding.name;
+        finding.wait.message = format!(
             "{name} is powered off, and still has {release}, which is newer than its target"
         );
     }

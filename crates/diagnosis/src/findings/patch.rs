@@ -30,13 +30,14 @@ pub fn machines(patch: &TalosConfigPatch) -> &[PatchedMachine] {
 
 /// The condition that makes a patch a finding. No other patch affects the diagnosis.
 pub fn problem(patch: &TalosConfigPatch) -> Option<&Condition> {
-    use ichor_api::reason::Reason::{Conflict, Refused, Unusable};
-    readiness(patch).filter(|ready| matches!(ready.reason, Unusable | Refused | Conflict))
+    use ichor_api::reason::Reason::{Conflict, NotActedOn, Refused, Unusable};
+    readiness(patch)
+        .filter(|ready| matches!(ready.reason, Unusable | NotActedOn | Refused | Conflict))
 }
 
 /// The patch's problem, unless `found` reports a machine that has refused the patch. In `Observe`
 /// mode, a machine reports only that mode.
-pub(super) fn blocked<'a>(
+pub fn blocked<'a>(
     patch: &'a TalosConfigPatch,
     found: &[Finding<'_>],
     group: &Group<'_>,
@@ -46,7 +47,7 @@ pub(super) fn blocked<'a>(
         && patch.spec.cluster_ref.name == group.name;
     let message = format!("TalosConfigPatch {name} is not applied: {}", ready.message);
     let is_reported = machines(patch).iter().any(|target| {
-        let mut of_machine = found.iter().filter(|f| f.on.name == target.name);
+        let mut of_machine = found.iter().filter(|f| f.name == target.name);
         target.state == PatchState::Refused && of_machine.any(|f| f.needs_action(group))
     });
     let is_unusable = ready.reason == PatchReason::Unusable;

@@ -13,7 +13,7 @@ const IDLE: Duration = Duration::from_mins(20);
 
 fn is_queued(finding: &Finding<'_>) -> bool {
     // `Waiting` also stands for a gate or a closed window, which the obstacle then names.
-    finding.on.reason.is_queued()
+    finding.wait.reason.is_queued()
         && !matches!(finding.subject, Subject::Configuration(m) if m.configuration_obstacle().is_some())
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn ahead<'a>(finding: &Finding<'_>, group: &Group<'a>) -> Option<Find
             }
             _ => false,
         };
-        is_work && other.on.name != finding.on.name && other.needs_action(group)
+        is_work && other.name != finding.name && other.needs_action(group)
     })
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn ahead<'a>(finding: &Finding<'_>, group: &Group<'a>) -> Option<Find
 pub(super) fn no_progress<'a>(found: &[Finding<'_>], group: &Group<'a>) -> Option<Finding<'a>> {
     let is_at_rest = |finding: &&Finding<'_>| {
         matches!(
-            finding.on.reason,
+            finding.wait.reason,
             Reason::RolloutCanceled | Reason::Failed | Reason::PoweredOff | Reason::RebootPending
         ) && !finding.needs_action(group)
     };
@@ -78,7 +78,7 @@ pub(super) fn no_progress<'a>(found: &[Finding<'_>], group: &Group<'a>) -> Optio
         .saturating_add(cluster.rollout().delay());
     let names: Vec<_> = current
         .iter()
-        .map(|finding| finding.on.name.as_str())
+        .map(|finding| finding.name.as_str())
         .collect();
     let names = abridged(&names, 5);
     let message = format!("work is waiting although no other work is in progress: {names}");

@@ -24,12 +24,12 @@ impl<'g> Log<'_, 'g> {
         patches: &BTreeMap<String, String>,
     ) -> Option<()> {
         let (loss, record) = findings::damage(machine).zip(machine.unaccepted_recovery())?;
-        let (since, cause) = (loss.on.since.as_ref()?, self.cause(&loss));
+        let (since, cause) = (loss.wait.since.as_ref()?, self.cause(&loss));
         let is_lasting = self.has_lasted(since);
         // A running operation hides the losses of an ordinary restart.
         let is_reported = self.findings.iter().any(|found| {
             (found.is_root() || matches!(found.subject, Subject::Damaged(_)))
-                && found.on.name == loss.on.name
+                && found.name == loss.name
         });
         let suspects = Suspects::of(machine, self.group, |name| patches.contains_key(name));
         // An edit after the loss is an attempt to fix it.

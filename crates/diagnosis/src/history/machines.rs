@@ -36,7 +36,7 @@ impl Log<'_, '_> {
                 let own = self
                     .findings
                     .iter()
-                    .filter(|own| own.on.kind == KIND && own.on.name == name);
+                    .filter(|own| own.subject.kind() == KIND && own.name == name);
                 self.follow(change, self.assess(&own.cloned().collect::<Vec<_>>()));
             }
         }
@@ -128,7 +128,7 @@ impl Log<'_, '_> {
                 || (machine.identity().node_id.is_some() && machine.maintenance().is_none());
             if is_open {
                 let listed = self.findings.iter().find(|finding| {
-                    matches!(finding.subject, Subject::Machine(_)) && finding.on.name == name
+                    matches!(finding.subject, Subject::Machine(_)) && finding.name == name
                 });
                 // The fault of the machine explains a step that does not end.
                 let step = step.map(|step| match listed {

@@ -151,7 +151,7 @@ impl<'g> Log<'_, 'g> {
             _ if status.is_some_and(|s| s.superseded) => ChangeResult::Superseded,
             OperationPhase::Complete => ChangeResult::Complete,
             _ if operation.is_being_deleted() => ChangeResult::Canceled,
-            OperationPhase::Canceled => ChangeResult::Superseded,
+            OperationPhase::Canceled => self.stopped(&change),
             _ => ChangeResult::Failed,
         };
         if result == ChangeResult::Failed && change.cause.is_none() {
@@ -166,6 +166,22 @@ impl<'g> Log<'_, 'g> {
         }
         self.finish(change, result, finished_at.or(Some(&new.started_at)));
         Some(())
+    }
+
+    /// The result of an upgrade that has ended early. An undo also sets another target.
+    fn stopped(&self, upgrade: &ChangeRecord) -> ChangeResult {
+        let requested = self.group.operations.iter().filter_map(|operation| {
+            let created = operation.metadata.creation_timestamp.as_ref()?;
+            Some((operation.undoes()?, created))
+        });
+        let recorded = self.changes.iter();
+        let recorded = recorded.filter_map(|c| Some((c.undoes.as_deref()?, &c.started_at)));
+        let mut undos = requested.chain(recorded);
+        if undos.any(|(name, at)| name == upgrade.name && *at >= upgrade.started_at) {
+            ChangeResult::Canceled
+        } else {
+            ChangeResult::Superseded
+        }
     }
 
     /// The user who set the target of an automatic upgrade. A sync from Git leaves no such record.
@@ -217,7 +233,7 @@ impl<'g> Log<'_, 'g> {
                 UpgradeOutcome::Complete => ChangeResult::Complete,
                 UpgradeOutcome::Failed => ChangeResult::Failed,
                 UpgradeOutcome::Canceled => ChangeResult::Canceled,
-                UpgradeOutcome::Superseded => ChangeResult::Superseded,
+                UpgradeOutcome::Superseded => self.stopped(&new),
                 UpgradeOutcome::Unknown => ChangeResult::Unknown,
             };
             self.finish(

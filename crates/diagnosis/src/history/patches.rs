@@ -124,7 +124,7 @@ fn failed_trial(machine: &TalosMachine, patch: &str) -> Option<String> {
 /// Whether `machine` is receiving a change that `patch` has no part in.
 fn is_sending_other(machine: &TalosMachine, patch: &str) -> bool {
     let mut sent = on_record(machine).iter().filter(|e| e.is_open()).peekable();
-    let reason = findings::configuration(machine).map(|finding| finding.on.reason);
+    let reason = findings::configuration(machine).map(|finding| finding.wait.reason);
     reason == Some(ConfigurationReason::Sending.into())
         && sent.peek().is_some()
         && sent.all(|entry| !entry.patch.is_empty() && !is_from_patch(entry, patch))
@@ -315,7 +315,7 @@ impl<'g> Log<'_, 'g> {
     fn configuring(&self, patch: &str, machines: &[String]) -> Outlook<'g> {
         let is_truncated = machines.last().is_some_and(|last| last == MORE);
         let found = self.findings.iter().filter_map(|finding| {
-            let is_listed = machines.contains(&finding.on.name);
+            let is_listed = machines.contains(&finding.name);
             match finding.subject {
                 Subject::Damaged(_) => None,
                 // A setting that restarts nothing is sent while other patches wait.
@@ -323,7 +323,7 @@ impl<'g> Log<'_, 'g> {
                 // `Waiting` also stands for a pause or a closed window.
                 Subject::Configuration(machine) if is_listed || is_truncated => {
                     findings::gated_configuration(machine)
-                        .filter(|_| finding.on.moving)
+                        .filter(|_| finding.moving)
                         .or(Some(finding.clone()))
                 }
                 _ => is_listed.then(|| finding.clone()),

@@ -518,7 +518,7 @@ proptest! {
         for check in all_checks(&list, id, long, declared, n).iter().filter(|c| !c.passes()) {
             says_its_numbers(check);
             says_what_to_do(check);
-            if check.reason.is_some_and(|r| r.as_str() == "EtcdUnhealthy") {
+            if check.reason().is_some_and(|r| r.as_str() == "EtcdUnhealthy") {
                 // The message names an unhealthy member, if there is one.
                 let ill: Vec<String> = list
                     .iter()
@@ -527,7 +527,7 @@ proptest! {
                     .map(|m| format!("{:016x}", m.id))
                     .collect();
                 prop_assert!(
-                    ill.is_empty() || ill.iter().any(|id| check.message.contains(id)),
+                    ill.is_empty() || ill.iter().any(|id| check.cause.message.contains(id)),
                     "{}", check
                 );
             }

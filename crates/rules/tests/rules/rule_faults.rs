@@ -39,7 +39,10 @@ fn with_target(target: Mem, others: Vec<Mem>) -> Vec<Mem> {
 
 fn says(check: &Check, words: &[&str]) {
     for word in words {
-        assert!(check.message.contains(word), "{word:?} is not in: {check}");
+        assert!(
+            check.cause.message.contains(word),
+            "{word:?} is not in: {check}"
+        );
     }
 }
 
@@ -457,7 +460,7 @@ fn full_database_suggests_defragmenting_not_restoring() {
     let check = live_etcd(&full, target("cp-1", 1), 3);
     assert_eq!(answer(&check), Answer::Wait("EtcdUnhealthy"));
     says(&check, &["alarm NOSPACE", "until it is defragmented"]);
-    assert!(!check.message.contains("restore"), "{check}");
+    assert!(!check.cause.message.contains("restore"), "{check}");
 }
 
 #[test]
@@ -488,7 +491,7 @@ fn voter_without_a_machine_is_unknown_not_unhealthy() {
     let check = live_etcd(&live, dead, 3);
     says(&check, &["1 of 3"]);
     insta::assert_snapshot!(check);
-    assert!(!check.message.contains("restore"), "{check}");
+    assert!(!check.cause.message.contains("restore"), "{check}");
     // An unknown member alone gets a different reason and remedy than an unhealthy one.
     reports.insert("cp-2".to_owned(), Ok(report_of(2)));
     let members = Members::assess(&list, &owners(&[1, 2]), &reports);
@@ -656,7 +659,7 @@ fn lagging_or_diverging_member_is_not_a_healthy_voter() {
         let check = live_etcd(&LiveEtcd::Listed(members), target("cp-2", 2), 1);
         assert_ne!(check.verdict, Verdict::Proceed);
         says(&check, &["cp-1 (0000000000000001)"]);
-        messages.push(check.message);
+        messages.push(check.cause.message);
     }
     insta::assert_snapshot!(messages.join("\n"));
 }

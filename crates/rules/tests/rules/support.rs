@@ -24,7 +24,7 @@ pub const CLUSTER: &str = "demo";
 
 /// Converts a check to the oracle's verdict and reason.
 pub fn answer(check: &Check) -> Answer {
-    let reason = check.reason.map(BlockedReason::as_str);
+    let reason = check.reason().map(BlockedReason::as_str);
     match (check.verdict, reason) {
         (Verdict::Proceed, None) => Answer::Proceed,
         (Verdict::Wait, Some(reason)) => Answer::Wait(reason),
@@ -37,10 +37,11 @@ pub fn answer(check: &Check) -> Answer {
 pub fn says_its_numbers(check: &Check) {
     for number in [check.before, check.after].into_iter().flatten() {
         let said = check
+            .cause
             .message
             .split(|c: char| !c.is_ascii_alphanumeric())
             .any(|word| word == number.to_string());
-        assert!(said, "{number} is not in: {}", check.message);
+        assert!(said, "{number} is not in: {}", check.cause.message);
     }
 }
 
@@ -64,7 +65,7 @@ pub fn says_what_to_do(check: &Check) {
         ". Set ",
         ". Put ",
     ];
-    let message = &check.message;
+    let message = &check.cause.message;
     assert!(
         STEPS.iter().any(|step| message.contains(step)),
         "no next step: {message}"

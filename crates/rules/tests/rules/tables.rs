@@ -58,7 +58,7 @@ fn declared_count_for_every_n_from_0_to_9_and_every_count() {
                     if expected != Answer::Proceed {
                         says_its_numbers(&check);
                         says_what_to_do(&check);
-                        assert!(check.message.contains(&declared.to_string()));
+                        assert!(check.cause.message.contains(&declared.to_string()));
                     }
                 }
             }
@@ -221,6 +221,7 @@ fn missing_member_list_blocks_removals_and_reboots() {
                 for check in [removal, reboot] {
                     assert!(
                         check
+                            .cause
                             .message
                             .contains("192.0.2.1:50000: connection refused"),
                         "the endpoints are not named: {check}"

@@ -200,7 +200,7 @@ fn local_data_blocks_until_its_loss_is_accepted_by_name() {
     let mut seen = World::new(&volumes).with(POD, pods).seen();
     let check = local_data("worker-1", &seen, "");
     assert_eq!(check.verdict, Verdict::Wait);
-    assert_eq!(check.reason, Some(BlockedReason::LocalData));
+    assert_eq!(check.reason(), Some(BlockedReason::LocalData));
     assert_eq!((check.before, check.after), (Some(2), Some(0)));
     insta::assert_snapshot!(check);
 
@@ -277,9 +277,12 @@ fn ceph_redundancy_is_checked_if_the_machine_has_ceph_disks() {
     assert!(check(runs(), "MON_CLOCK_SKEW").passes());
     assert!(check(disk("worker-2".into(), "rack-8"), "PG_DEGRADED").passes());
     let degraded = check(runs(), "PG_DEGRADED");
-    assert!(degraded.message.contains("rook-ceph/rook"), "{degraded}");
     assert!(
-        degraded.message.contains("PG_DEGRADED: 12 pgs"),
+        degraded.cause.message.contains("rook-ceph/rook"),
+        "{degraded}"
+    );
+    assert!(
+        degraded.cause.message.contains("PG_DEGRADED: 12 pgs"),
         "{degraded}"
     );
     // After the drain, degradation from its own disks is expected, but unavailable data is not.
@@ -355,7 +358,10 @@ fn missing_store_is_not_an_error_and_failing_store_is_reported() {
         local_data("worker-1", &failing, ""),
     ] {
         assert_eq!(check.verdict, Verdict::Wait);
-        assert!(check.message.contains("replicas.longhorn.io"), "{check}");
+        assert!(
+            check.cause.message.contains("replicas.longhorn.io"),
+            "{check}"
+        );
     }
 }
 
@@ -510,8 +516,8 @@ fn a_bound_volume_that_its_store_does_not_report_blocks() {
         for response in [json!([]), json!(404)] {
             let seen = World::new(&volumes).with(resource, response).seen();
             let check = local_data("worker-1", &seen, "");
-            assert_eq!(check.reason, Some(BlockedReason::LocalData));
-            assert!(check.message.contains(store), "{check}");
+            assert_eq!(check.reason(), Some(BlockedReason::LocalData));
+            assert!(check.cause.message.contains(store), "{check}");
             assert!(local_data("worker-1", &seen, "work/db").passes());
         }
     }

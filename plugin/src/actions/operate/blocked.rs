@@ -69,7 +69,7 @@ impl Operate<'_> {
         lines.extend(render::causes(&plan));
         if blocking
             .iter()
-            .any(|check| check.reason == Some(BlockedReason::EtcdUnhealthy))
+            .any(|check| check.reason() == Some(BlockedReason::EtcdUnhealthy))
         {
             lines.extend(self.quorum_advice().await.map(str::to_owned));
         }
@@ -93,7 +93,7 @@ impl Operate<'_> {
             if self.request.spec.reboot.is_some()
                 && blocking
                     .iter()
-                    .any(|check| check.reason == Some(BlockedReason::NodeUnreachable))
+                    .any(|check| check.reason() == Some(BlockedReason::NodeUnreachable))
             {
                 let skip = self
                     .session
@@ -107,7 +107,7 @@ impl Operate<'_> {
     /// How to accept the downtime, if that is what blocks `plan`.
     fn override_advice(&self, plan: &Plan) -> Option<String> {
         let blocking = plan.blocking();
-        let is_observed = |check: &&Check| check.reason == Some(BlockedReason::ObserveMode);
+        let is_observed = |check: &&Check| check.reason() == Some(BlockedReason::ObserveMode);
         let is_waivable = |c: &&Check| c.prevents_downtime() || c.rule == Rule::Installation;
         if !blocking.iter().any(is_waivable) || blocking.iter().any(is_observed) {
             return None;

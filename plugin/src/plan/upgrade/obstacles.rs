@@ -191,8 +191,8 @@ impl Check<'_> {
                     .iter()
                     .filter(|c| drains || c.rule != Rule::Drain)
                 {
-                    let reason = check.reason.map_or(Reason::Waiting, Reason::from);
-                    let wait = Obstacle::new(reason, check.message.clone()).on(name);
+                    let reason = check.reason().map_or(Reason::Waiting, Reason::from);
+                    let wait = Obstacle::new(reason, check.cause.message.clone()).on(name);
                     self.preview.waits.push(wait);
                 }
             }
@@ -329,7 +329,7 @@ fn drain(plan: &Plan, here: &str) -> Option<Obstacle> {
         .map(|p| format!("{}/{}: {}", p.namespace, p.name, p.detail))
         .collect::<Vec<_>>();
     let cause = match pods[..] {
-        [] => check.message.clone(),
+        [] => check.cause.message.clone(),
         _ => abridged(&pods, 2),
     };
     let details = ichor("plan reboot", name);

@@ -64,7 +64,7 @@ impl<'a> Report<'a> {
         if let Some(loss) = finding.filter(|finding| matches!(finding.subject, Subject::Damaged(_)))
         {
             report.advice = Some(advice::of(&loss, group, format));
-            (report.reason, report.message) = (loss.on.reason, loss.on.message);
+            (report.reason, report.message) = (loss.wait.reason, loss.wait.message);
         }
         report
     }

@@ -67,7 +67,7 @@ impl Log {
         for finding in findings {
             let (state, key) = (
                 finding.state(group),
-                (finding.on.name.clone(), finding.on.reason),
+                (finding.name.clone(), finding.wait.reason),
             );
             let patience = match (state, key.1) {
                 // After the notice of downtime, the watch has no API server.

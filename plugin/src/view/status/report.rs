@@ -7,7 +7,7 @@ use ichor_api::operation::OperationPhase;
 use ichor_api::restore::HeldWork;
 use ichor_api::{Condition, MachineRole, TalosCluster, names};
 use ichor_diagnosis::age::Clock;
-use ichor_diagnosis::{Activity, Group, findings};
+use ichor_diagnosis::{Finding, Group, findings};
 use serde::Serialize;
 
 use super::{etcd_word, is_cordoned, ready_word, removal_word, role_counts};
@@ -42,7 +42,7 @@ struct ClusterReport<'a> {
     etcd: Option<&'a EtcdStatus>,
     machines: Vec<MachineReport<'a>>,
     #[serde(rename = "goingOn")]
-    activities: Vec<Activity>,
+    activities: Vec<Finding<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     rollouts: Vec<RolloutReport<'a>>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
@@ -116,10 +116,7 @@ fn cluster_report<'a>(group: &'a Group<'a>, clock: Clock) -> ClusterReport<'a> {
                 cordoned: is_cordoned(machine),
             })
             .collect(),
-        activities: findings::activities(group)
-            .into_iter()
-            .map(|matter| matter.on)
-            .collect(),
+        activities: findings::activities(group),
         rollouts: group
             .rollouts()
             .map(|o| RolloutReport {

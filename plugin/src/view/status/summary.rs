@@ -58,21 +58,21 @@ pub(super) fn lines(
     let roots: Vec<_> = matters.iter().take(shown).filter(|m| m.is_root()).collect();
     let mut told: Vec<String> = Vec::new();
     for matter in matters.iter().take(shown) {
-        let (on, cause) = (&matter.on, matter.bare_cause());
+        let (on, cause) = (&matter.wait, matter.bare_cause());
         let is_explained = roots.iter().any(|root| matter.follows_from(root));
         let cause = match (on.reason, matter.subject) {
             _ if wide => &on.message,
             (Reason::AwaitingDaemonSets, _) if is_explained => continue,
             // The line `Next` has the time.
             (Reason::WindowClosed, _) if has_opening => "",
-            (_, Subject::Configuration(machine)) if on.moving && awaits_schedule(machine) => "",
+            (_, Subject::Configuration(machine)) if matter.moving && awaits_schedule(machine) => "",
             _ if is_explained || told.contains(&cause) => "",
             _ => &cause,
         };
         let colon = if cause.is_empty() { "" } else { ": " };
         let state = matter.state(group).as_str();
         let title = if matches!(on.reason, Reason::Running | Reason::Waiting) {
-            on.name.clone() + &clock.lasting(on.since.as_ref())
+            matter.name.clone() + &clock.lasting(on.since.as_ref())
         } else {
             matter.title(clock)
         };
@@ -163,7 +163,7 @@ fn next(cluster: &TalosCluster, group: &Group<'_>, changes: &[Change<'_>], clock
         }
     }
     let machines = || group.machines.iter().copied();
-    let mut unsent = machines().filter(|m| findings::configuration(m).is_some_and(|f| f.on.moving));
+    let mut unsent = machines().filter(|m| findings::configuration(m).is_some_and(|f| f.moving));
     if patches.is_empty()
         && (unsent.clone().next().is_some() || machines().any(TalosMachine::waits_for_boot))
     {

@@ -199,6 +199,7 @@ fn a_patch_that_an_earlier_release_declined_is_dormant_until_it_is_edited() {
             &["adding a comment"],
         );
         advises(world, "why tcp/old", "update-patch old").await;
+        advises(world, "why", "update-patch old").await;
         replace(world, "old", &format!("{SYSCTL} # reviewed"));
         until(world, "old", "Applied").await;
     });

@@ -154,6 +154,21 @@ fn a_trial_that_is_resumed_during_a_live_change_is_repeated() {
 }
 
 #[test]
+fn a_trial_that_is_resumed_in_observe_mode_says_that_it_waits() {
+    on_workers(0, async |world| {
+        let wrong = EVENT_TTL.replace("event", "no-such-event");
+        create(world, "wrong", "cp-1", &wrong);
+        until(world, "wrong", "Refused").await;
+        world.edit_cluster(serde_json::json!({"mode": "Observe"}));
+        clock::minutes(2).await;
+        let resumed = world.run_command("kubectl ichor resume tcp/wrong").await;
+        assert!(resumed.stderr.contains("is in Observe mode"), "{resumed:?}");
+        clock::minutes(10).await;
+        assert_eq!(world.trials().len(), 1);
+    });
+}
+
+#[test]
 fn a_trial_follows_the_removal_of_the_setting_that_it_replaces() {
     on_workers(1, async |world| {
         create(

@@ -149,6 +149,7 @@ impl World {
                 let target = upgrade["talos"]
                     .as_str()
                     .or(upgrade["image"].as_str())
+                    .or(operation["metadata"]["annotations"][ichor_api::names::RETURN_TO].as_str())
                     .unwrap_or(&installed);
                 (
                     Invariant::TalosSuccess,

@@ -31,6 +31,8 @@ pub enum InstallFact {
     FellBack,
     /// A return has booted the image of the undone upgrade, and has yet to install its own.
     Passed,
+    /// A return has booted the previous image after a failed installer, and has yet to record that.
+    Returned,
 }
 
 /// What the machine shows of a call whose response was lost.
@@ -56,6 +58,8 @@ pub enum InstallStep {
     Pause(Obstacle),
     /// Give the machine a second turn in the rollout.
     Requeue,
+    /// Record that the previous image is the expected result.
+    AcceptReturn,
     Pull,
     Pin,
     Install,

@@ -71,20 +71,19 @@ pub async fn execute(
             block(ctx, run, observed, Paused, refusal.reason, &refusal.message).await
         }
         InstallStep::Pause(failure) => Box::pin(pause(ctx, run, observed, &failure)).await,
+        InstallStep::AcceptReturn => {
+            mark_reported(ctx, observed).await?;
+            Ok(Outcome::Again)
+        }
         InstallStep::Requeue => {
             let last = observed
                 .machine
                 .as_ref()
                 .and_then(TalosMachine::installation);
-            let message = match last.filter(|r| r.state == InstallationState::FellBack) {
-                Some(installation) => {
-                    // After a failed installer, the previous image is the expected result.
-                    if !installation.message.is_empty() {
-                        mark_reported(ctx, observed).await?;
-                    }
-                    "the machine has booted its previous image"
-                }
-                None => "the machine has booted the image of the undone upgrade, and returns next",
+            let message = if last.is_some_and(|last| last.state == InstallationState::FellBack) {
+                "the machine has booted its previous image"
+            } else {
+                "the machine has booted the image of the undone upgrade, and returns next"
             };
             let mut progress =
                 Progress::new(&observed.snapshot.machine, Pending, installing, message);

@@ -80,7 +80,15 @@ pub async fn observe(ctx: &Context, observed: &mut Observed) {
             _ => {}
         }
         if snapshot.left_boot.is_some() {
-            verify(observed, talos, &live.machine).await
+            match verify(observed, talos, &live.machine).await? {
+                // A machine that has returned by itself has only to become healthy.
+                InstallFact::Passed
+                    if let Ok(None) = live.target(ctx, observed.subject(), cluster).await =>
+                {
+                    Ok(InstallFact::Settled)
+                }
+                fact => Ok(fact),
+            }
         } else if operation.installs_talos() {
             before_upgrade(ctx, observed, cluster, talos, &mut live, &mut details).await
         } else {
@@ -315,8 +323,15 @@ async fn verify(
                 "another operation has started an installation on the machine".to_owned(),
             ));
         }
-        if undone(observed, machine).is_some() {
-            return Ok(InstallFact::Passed);
+        if let Some(record) = undone(observed, machine) {
+            // Only a failed installer leaves a message.
+            let is_expected =
+                record.state == InstallationState::FellBack && !record.message.is_empty();
+            return Ok(if is_expected && !record.reported {
+                InstallFact::Returned
+            } else {
+                InstallFact::Passed
+            });
         }
         let failure = fell_back(machine);
         let is_reported = observed.is_paused_for(failure.reason)

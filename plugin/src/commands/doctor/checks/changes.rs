@@ -26,7 +26,7 @@ pub fn stopped_changes(
 ) -> Vec<Check> {
     let checks = explained.iter().take(SHOWN).map(|(matter, advice)| {
         let is_damaged = group
-            .machine(&matter.on.name)
+            .machine(&matter.name)
             .and_then(ichor_diagnosis::findings::damage)
             .is_some();
         let state = if is_damaged && matter.needs_action(group) {
