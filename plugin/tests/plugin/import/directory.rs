@@ -410,6 +410,6 @@ fn a_later_import_takes_the_cluster_of_the_directory() {
     files.succeed("config import DIR/first.yaml --of east --output-dir DIR/out");
     files.succeed("config import DIR/global.yaml --role controlplane --output-dir DIR/out");
     let patches = files.texts("out/patches");
-    assert_eq!(patches.len(), 3, "{patches:?}");
+    assert_eq!(patches.len(), 2, "{patches:?}");
     assert!(patches.values().all(|text| text.contains("name: east")));
 }
