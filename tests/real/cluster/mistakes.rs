@@ -347,6 +347,12 @@ fn one_node_reports_a_dead_mirror_and_marks_the_unchecked_settings() {
             "kubectl ichor reboot cp-1 --allow-downtime --queue",
         )
         .await;
+        until_machines(cluster, "cp-1 to boot", 10 * MINUTE, |all| {
+            let ended = all[0].recovery().and_then(|record| record.boot_id.as_ref());
+            let current = all[0].installer_facts().map(|facts| &facts.boot_id);
+            ended.is_some() && ended != current
+        })
+        .await;
         why_names(cluster, "since the change to machine.env").await;
         assert_eq!(
             judge::new_pods(cluster).await,
