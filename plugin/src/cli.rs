@@ -8,7 +8,7 @@ mod tests;
 use std::ffi::OsString;
 
 use clap::error::ErrorKind;
-use clap::{ArgAction, ArgMatches, Args, FromArgMatches as _, Parser};
+use clap::{ArgAction, Args, FromArgMatches as _, Parser};
 
 use crate::args::complete;
 use crate::args::write::WriteFlags;
@@ -62,6 +62,18 @@ pub struct Cli {
     /// The mode of a command that writes. `None` for any other command.
     #[arg(skip)]
     pub dry_run: Option<DryRun>,
+    /// Whether a command that writes has `--yes`.
+    #[arg(skip)]
+    pub yes: bool,
+    /// Whether a command that writes has `--override`, or is a subcommand of `override`.
+    #[arg(skip)]
+    pub overridden: bool,
+    /// Whether a command that writes has `--watch`.
+    #[arg(skip)]
+    pub watch: bool,
+    /// The command as typed, such as `backup list`.
+    #[arg(skip)]
+    pub name: String,
     /// The words after a command of `ichor-agent`, which only that program parses.
     #[arg(skip)]
     pub unparsed: Vec<OsString>,
@@ -85,10 +97,17 @@ pub fn parsed(command: clap::Command, mut args: Vec<OsString>) -> Result<Cli, cl
     let matches = matches?;
     let mut cli = Cli::from_arg_matches(&matches)?;
     cli.unparsed = unparsed;
-    if let Some((_, leaf)) = leaf(&matches)
+    let path = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
+    let (names, levels): (Vec<_>, Vec<_>) = path.unzip();
+    cli.name = names.join(" ");
+    if let Some(leaf) = levels.last()
         && matches!(leaf.try_contains_id("dry_run"), Ok(true))
     {
-        cli.dry_run = Some(WriteFlags::from_arg_matches(leaf)?.dry_run);
+        let flags = WriteFlags::from_arg_matches(leaf)?;
+        let is_set = |flag| matches!(leaf.try_get_one(flag), Ok(Some(&true)));
+        (cli.dry_run, cli.yes) = (Some(flags.dry_run), flags.yes);
+        cli.overridden = is_set("override_") || names[0] == "override";
+        cli.watch = is_set("watch");
     }
     Ok(cli)
 }
@@ -100,10 +119,6 @@ fn end_of_task(command: &clap::Command, args: &[OsString]) -> Option<usize> {
         let matches = switches_with_values(command.clone()).try_get_matches_from(&args[..=at]);
         (matches.ok()?.subcommand_name() == Some(task.name())).then_some(at + 1)
     })
-}
-
-fn leaf(matches: &ArgMatches) -> Option<(&str, &ArgMatches)> {
-    std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand()).last()
 }
 
 /// The word after `--dry-run`, if that word looks like a mode. As in kubectl, it is read as a name.

@@ -13,6 +13,7 @@ pub mod doctor;
 pub mod drain;
 pub mod export;
 pub mod extensions;
+mod formats;
 pub mod history;
 pub mod init;
 pub mod override_;
@@ -166,11 +167,6 @@ impl Command {
     /// Runs the command, and returns its exit code.
     pub async fn run(&self, session: &Session, io: &mut Io<'_>) -> Result<u8, Error> {
         macro_rules! start {
-            ($run:path, $args:ident; overriding) => {{
-                let mut args = $args.clone();
-                args.git.override_ = true;
-                start!($run, &args)
-            }};
             ($run:path, $($argument:expr),*) => {
                 boxed(|| $run(session, $($argument,)* io)).await
             };
@@ -205,12 +201,12 @@ impl Command {
             Self::Report(args) => start!(report::run, args),
             Self::Upgrade(args) => start!(upgrade::run, args),
             Self::Override { action } => match action {
-                OverrideAction::Approve(args) => start!(approve::run, args; overriding),
-                OverrideAction::Reject(args) => start!(reject::run, args; overriding),
-                OverrideAction::UpdatePatch(args) => start!(update_patch::run, args; overriding),
-                OverrideAction::DeletePatch(args) => start!(delete_patch::run, args; overriding),
-                OverrideAction::Remove(args) => start!(remove::run, args; overriding),
-                OverrideAction::Upgrade(args) => start!(upgrade::run, args; overriding),
+                OverrideAction::Approve(args) => start!(approve::run, args),
+                OverrideAction::Reject(args) => start!(reject::run, args),
+                OverrideAction::UpdatePatch(args) => start!(update_patch::run, args),
+                OverrideAction::DeletePatch(args) => start!(delete_patch::run, args),
+                OverrideAction::Remove(args) => start!(remove::run, args),
+                OverrideAction::Upgrade(args) => start!(upgrade::run, args),
 
                 OverrideAction::Check { object } => start!(override_::check::run, object.as_ref()),
                 OverrideAction::List { all_namespaces } => {

@@ -92,6 +92,11 @@ pub struct Change {
 }
 
 impl Change {
+    pub fn new(path: &'static [&'static str], value: impl Into<Value>) -> Self {
+        let value = value.into();
+        Self { path, value }
+    }
+
     /// Returns the field's current value in `object`.
     pub fn read<'v>(&self, object: &'v Value) -> &'v Value {
         self.path.iter().fold(object, |at, key| &at[*key])

@@ -32,6 +32,7 @@ use crate::ui::output;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::actions::gated::{Batch, run_until};
+    pub use crate::actions::write::Call;
     pub use crate::client::access::AccessReview;
     pub use crate::client::flags::{ConnectionFlags, Timeout};
     pub use crate::client::session::Session;
@@ -112,21 +113,15 @@ fn usage(error: &clap::Error, io: &mut Io<'_>) -> u8 {
 }
 
 fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
-    let output = cli.output.output;
-    io.output = output;
-    io.lines_to_stderr = output.is_some_and(|form| output::DOCUMENTS.contains(&form));
     if let Command::Complete { words } = &cli.command {
-        // Here -o is part of the line that is being completed.
-        io.lines_to_stderr = false;
         return Ok(completions::answer_kubectl(words, env, io));
     }
+    select_format(cli, io)?;
     if let Command::Options = cli.command {
-        output::only(output, &[], "options")?;
         io.out(&cli::help::options());
         return Ok(exit::DONE);
     }
     if let Command::Workstation(task) = cli.command {
-        output::only(output, &[], task.name())?;
         return Err(commands::workstation::run(
             task,
             &cli.connection,
@@ -160,6 +155,11 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
     code
 }
 
+fn select_format(cli: &Cli, io: &mut Io<'_>) -> Result<(), Error> {
+    io.select_format(cli.output.output, cli.dry_run.is_some());
+    io.require_format(cli.command.formats(), &cli.name)
+}
+
 async fn connected(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
     let resolved = kubeconfig::resolve(&cli.connection, env, io.in_is_terminal).await?;
     let timeout = cli.connection.request_timeout.unwrap_or_default();
@@ -174,10 +174,14 @@ pub async fn dispatch(
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    (io.output, session.env) = (cli.output.output, env.clone());
+    select_format(cli, io)?;
+    (session.env, session.yes) = (env.clone(), cli.yes);
+    (session.overridden, session.watch) = (cli.overridden, cli.watch);
     session.given = crate::client::flags::given(&cli.connection, &session.namespace);
     (session.dry_run, session.writes) = (cli.dry_run.unwrap_or_default(), cli.dry_run.is_some());
     io.here = session.here();
+    session.interactive = io.is_interactive();
+    session.report_to(io);
     let outcome = cli.command.run(&session, io).await;
     if let Err(error) = &outcome {
         output::blocked(io, error);
@@ -186,6 +190,6 @@ pub async fn dispatch(
         Err(error) => Err(access::explained(&session, error).await),
         done => done,
     };
-    session.tell(io);
+    io.print_notes();
     outcome
 }

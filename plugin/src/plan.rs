@@ -5,6 +5,7 @@
 
 pub mod advice;
 pub mod bases;
+pub mod disruption;
 pub mod firewall;
 pub mod gather;
 pub mod hold;

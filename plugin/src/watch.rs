@@ -50,8 +50,12 @@ impl Frame {
         }
     }
 
-    /// A report for `-o json` or `-o yaml`, which is printed if it differs from the previous one.
-    pub fn document(form: Output, report: &impl Serialize) -> Self {
+    /// Shows `report` as a document if that is the `format`, or else `lines`. A document is printed
+    /// if it differs from the previous one.
+    pub fn of(format: &Format, report: &impl Serialize, lines: impl Into<Vec<String>>) -> Self {
+        let Some(form) = format.document else {
+            return Self::lines(lines);
+        };
         Self {
             document: Some((form, output::serialize(form, report))),
             ..Self::default()
@@ -219,7 +223,7 @@ impl<'a> Watch<'a> {
                     .warn(format!("watch interrupted, reconnecting: {cause}")),
                 None => {}
             }
-            if self.session.tell(io) {
+            if io.print_notes() {
                 screen.drawn.clear();
             }
             if self.unlisted > 0 {

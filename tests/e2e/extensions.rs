@@ -86,8 +86,13 @@ async fn add_extension(playground: &Playground) {
     );
     assert_eq!(installations(), [0; 3]);
 
-    git.merge(pulls[0].number).await.unwrap();
-    kubectl(playground, "ichor upgrade -w").await;
+    // The repeated command finds the pull request, waits for the merge, and follows the installation.
+    let repeated = "ichor extensions add iscsi-tools --role worker -y -w";
+    let (followed, ()) = tokio::join!(kubectl(playground, repeated), async {
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        git.merge(pulls[0].number).await.unwrap();
+    });
+    assert!(followed.contains("upgrade done"), "{followed}");
     assert_eq!(installations(), [0, 1, 1]);
     for (name, argument) in WORKERS {
         let system = sim.node(name).unwrap().system();

@@ -24,6 +24,7 @@ mod crashes;
 mod data;
 mod drain_blockers;
 mod drain_retries;
+mod dry_runs;
 mod false_alarms;
 mod gates;
 mod handover;

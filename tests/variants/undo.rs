@@ -172,6 +172,11 @@ impl Case<'_> {
                 // An override does not skip the settle time of the earlier cases' patches.
                 self.set_settle("1s").await;
                 self.until(2, before).await;
+                let finished = self.undo(&flags).await;
+                assert!(
+                    !finished.contains("The first machine changes"),
+                    "{finished}"
+                );
             }
             let [number] = self.open_pulls()[..] else {
                 panic!("expected one pull request: {:?}", self.git().pulls());

@@ -21,6 +21,9 @@ const RECENT: Duration = Duration::from_hours(24);
 
 /// The type of the operation in lowercase, such as `reboot`.
 pub fn action(operation: &TalosOperation) -> String {
+    if operation.spec.etcd_snapshot.is_some() {
+        return "backup".to_owned();
+    }
     operation
         .spec
         .operation()

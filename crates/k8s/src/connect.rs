@@ -7,16 +7,20 @@
 mod retry;
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use http::header::USER_AGENT;
 use http::{HeaderValue, Response};
 use hyper::body::{Body, Frame, Incoming};
+use hyper_rustls::{
+    DefaultServerNameResolver, FixedServerNameResolver, HttpsConnector, ResolveServerName,
+};
 use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
 use hyper_util::client::legacy::connect::{Connection, HttpConnector};
-use hyper_util::rt::TokioExecutor;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kube::client::ConfigExt;
 use kube::{Client, Config};
 use tokio::time::{Instant, Sleep, sleep};
@@ -50,6 +54,9 @@ pub enum ConnectError {
     /// The proxy scheme is not supported.
     #[error("unsupported proxy {0}: use an http:// or socks5:// URL")]
     Proxy(String),
+    /// `tls-server-name` is neither a DNS name nor an IP address.
+    #[error("invalid tls-server-name {0:?}: use a DNS name or an IP address")]
+    ServerName(String),
 }
 
 impl From<kube::Error> for ConnectError {
@@ -62,7 +69,18 @@ impl From<kube::Error> for ConnectError {
 /// 65 s without a response, so that a dead server cannot block a controller forever.
 ///
 /// Errors: unusable TLS material, credentials or proxy in `config`.
-pub fn client(mut config: Config) -> Result<Client, ConnectError> {
+pub fn client(config: Config) -> Result<Client, ConnectError> {
+    connect(config, &[])
+}
+
+/// Like [`client`], with all requests on one HTTP/2 connection if the server offers that protocol.
+/// On a slow link, each further connection would cost a short-lived program two round trips.
+pub fn multiplexed(config: Config) -> Result<Client, ConnectError> {
+    connect(config, &["h2", "http/1.1"])
+}
+
+/// Without `protocols` to negotiate, the client uses HTTP/1.1.
+fn connect(mut config: Config, protocols: &[&str]) -> Result<Client, ConnectError> {
     if !config.headers.iter().any(|(name, _)| name == USER_AGENT) {
         config
             .headers
@@ -79,18 +97,18 @@ pub fn client(mut config: Config) -> Result<Client, ConnectError> {
     http.set_tcp_user_timeout(Some(PROBE_INTERVAL * (PROBES + 1)));
     http.set_connect_timeout(config.connect_timeout);
     match config.proxy_url.clone() {
-        None => stack(config, http),
+        None => stack(config, protocols, http),
         Some(proxy) if proxy.scheme_str() == Some("socks5") => {
-            stack(config, SocksV5::new(proxy, http))
+            stack(config, protocols, SocksV5::new(proxy, http))
         }
         Some(proxy) if proxy.scheme_str() == Some("http") => {
-            stack(config, Tunnel::new(proxy, http))
+            stack(config, protocols, Tunnel::new(proxy, http))
         }
         Some(proxy) => Err(ConnectError::Proxy(proxy.to_string())),
     }
 }
 
-fn stack<C>(config: Config, connector: C) -> Result<Client, ConnectError>
+fn stack<C>(config: Config, protocols: &[&str], connector: C) -> Result<Client, ConnectError>
 where
     C: Service<http::Uri> + Clone + Send + Sync + 'static,
     C::Response: Connection + hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
@@ -98,8 +116,26 @@ where
     C::Error: std::error::Error + Send + Sync + 'static,
 {
     let namespace = config.default_namespace.clone();
-    let https = config.rustls_https_connector_with_connector(connector)?;
-    let http = HttpClient::builder(TokioExecutor::new()).build::<_, kube::client::Body>(https);
+    let mut tls = config.rustls_client_config()?;
+    tls.alpn_protocols = protocols
+        .iter()
+        .map(|name| name.as_bytes().to_vec())
+        .collect();
+    let server_name: Arc<dyn ResolveServerName + Send + Sync> = match &config.tls_server_name {
+        Some(name) => {
+            let parsed = name.clone().try_into();
+            let parsed = parsed.map_err(|_| ConnectError::ServerName(name.clone()))?;
+            Arc::new(FixedServerNameResolver::new(parsed))
+        }
+        None => Arc::new(DefaultServerNameResolver::default()),
+    };
+    let https = HttpsConnector::new(connector, tls, false, server_name);
+    // Pings end a shared connection to a frozen server, whose kernel still answers the probes.
+    let http = HttpClient::builder(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .http2_keep_alive_interval(PROBE_INTERVAL)
+        .http2_keep_alive_timeout(PROBE_INTERVAL * PROBES)
+        .build::<_, kube::client::Body>(https);
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .option_layer(config.auth_layer()?)

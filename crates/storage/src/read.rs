@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::future::join_all;
 use ichor_api::TalosCluster;
 use ichor_api::machine::MachineIdentity;
 use ichor_api::storage::DriverMode;
@@ -50,13 +51,13 @@ struct Reads<'r> {
 
 impl Reads<'_> {
     async fn run(&mut self, node: &str, identity: &MachineIdentity) -> Result<(), ReadError> {
-        let volumes = self.reader.select(None, trim::volume).await;
+        let reader = self.reader;
+        let served = STORES.map(async |store| reader.serves_group(&store.kind()).await);
+        let (volumes, served) = futures::join!(reader.select(None, trim::volume), join_all(served));
         let mut volumes = self.allowed(volumes, "persistentvolumes")?;
         let mut stores = Vec::new();
-        for store in STORES {
-            if volumes.iter().any(|volume| store.made(volume))
-                || self.reader.serves_group(&store.kind()).await?
-            {
+        for (store, is_served) in STORES.into_iter().zip(served) {
+            if volumes.iter().any(|volume| store.made(volume)) || is_served? {
                 stores.push(store);
             }
         }

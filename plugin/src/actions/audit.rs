@@ -1,7 +1,6 @@
 //! The record that commands print with `-o json` or `-o yaml` after a change.
 
 use ichor_gitops::forecast::Forecast;
-use k8s_openapi::jiff::Timestamp;
 use kube::Resource;
 use serde::Serialize;
 
@@ -10,12 +9,10 @@ use crate::client::resources::name_of;
 use crate::client::session::Session;
 use crate::git::{self, Outcome, PullRequest};
 use crate::ui::error::Error;
-use crate::ui::format::Output;
 use crate::ui::io::Io;
-use crate::ui::output::{document, name};
 
 /// The result of `approve`, `reject` and similar commands.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AuditRecord {
     /// The user who ran the command, according to the API server.
@@ -30,6 +27,8 @@ pub struct AuditRecord {
     pub pull_request: Option<PullRequestReference>,
     /// Additional information, if there is any.
     pub notice: Option<String>,
+    #[serde(flatten)]
+    pub gitops: GitOpsReport,
 }
 
 /// The fields that a change involving Git adds to its [`AuditRecord`].
@@ -120,26 +119,33 @@ impl From<&PullRequest> for PullRequestReference {
     }
 }
 
-/// Formats a timestamp as Kubernetes does.
-pub fn stamp(time: Timestamp) -> String {
-    time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+impl AuditRecord {
+    pub fn new(session: &Session, actor: String, action: &str, kind: &str, name: &str) -> Self {
+        Self {
+            actor,
+            action: action.to_owned(),
+            object: ObjectReference {
+                kind: kind.to_owned(),
+                namespace: session.namespace.clone(),
+                name: name.to_owned(),
+            },
+            time: format!("{:.0}", session.clock().now),
+            pull_request: None,
+            notice: None,
+            gitops: GitOpsReport::default(),
+        }
+    }
+
+    /// Records the pull request. A dry run has no `outcome`.
+    pub fn add_outcome(&mut self, outcome: Option<&Outcome>) {
+        self.pull_request = outcome.and_then(Outcome::request).map(Into::into);
+        self.gitops.git = outcome.map(Into::into);
+    }
 }
 
-/// The record of a change that does not go through Git.
+/// The record of a change by the caller.
 pub async fn record(session: &Session, action: &str, kind: &str, name: &str) -> AuditRecord {
-    let actor = access::actor(session).await;
-    AuditRecord {
-        actor,
-        action: action.to_owned(),
-        object: ObjectReference {
-            kind: kind.to_owned(),
-            namespace: session.namespace.clone(),
-            name: name.to_owned(),
-        },
-        time: stamp(session.clock().now),
-        pull_request: None,
-        notice: None,
-    }
+    AuditRecord::new(session, access::actor(session).await, action, kind, name)
 }
 
 /// Reports a change to `object`: as `line`, as its name, or as a record with `line` as the notice.
@@ -150,14 +156,14 @@ pub async fn changed<K: Resource<DynamicType = ()>>(
     line: &str,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
-    match io.output {
-        Some(form @ (Output::Json | Output::Yaml)) => {
-            let mut record = record(session, action, &K::kind(&()), name_of(object.meta())).await;
-            record.notice = Some(line.to_owned());
-            document(io, form, &record)?;
+    let report = async {
+        AuditRecord {
+            notice: Some(line.to_owned()),
+            ..record(session, action, &K::kind(&()), name_of(object.meta())).await
         }
-        Some(Output::Name) => name(io, object),
-        Some(Output::Wide) | None => io.out_lines(line.lines()),
+    };
+    if !io.result(report, [object]).await? {
+        io.out_lines(line.lines());
     }
     Ok(())
 }

@@ -35,16 +35,29 @@ pub async fn read(session: &Session) -> Result<Objects, Error> {
 
 /// What a command's argument refers to.
 pub enum Filter {
-    All,
+    /// The changes of the namespace, or of the cluster with this name.
+    All(Option<String>),
     Patch(String),
     Object(Found),
 }
 
 impl Filter {
     /// A name without a type is a patch only if no other object has it.
-    pub async fn named(session: &Session, named: Option<&Named>) -> Result<Self, Error> {
+    pub async fn named(
+        session: &Session,
+        named: Option<&Named>,
+        cluster: Option<&str>,
+    ) -> Result<Self, Error> {
         let Some(named) = named else {
-            return Ok(Self::All);
+            // A role that has only operations cannot read the cluster.
+            if let Some(name) = cluster
+                && let Err(error) = resources::cluster(session, name).await
+                && error.is_missing()
+            {
+                return Err(error);
+            }
+
+            return Ok(Self::All(cluster.map(str::to_owned)));
         };
         let patch = Self::Patch(named.name.clone());
         if named.kind == Some(Kind::Patch) {
@@ -110,7 +123,7 @@ impl Filter {
             {
                 false
             }
-            Self::All => true,
+            Self::All(cluster) => cluster.iter().all(|name| name == change.cluster),
             Self::Object(Found::Cluster(named)) => name_of(&named.metadata) == change.cluster,
             Self::Object(Found::Operation(named)) => change
                 .operation

@@ -1,32 +1,31 @@
 //! Approves machines, rejects machines or deletes patches, one after another.
 
+use futures::future::join_all;
 use serde_json::Value;
 
 use crate::actions::join;
+use crate::actions::start;
 use crate::actions::start::WithPatch;
+use crate::actions::write::Call;
 use crate::actions::write::Joining;
-use crate::actions::write::flow::{Call, Interrupt};
-use crate::actions::write::words::words;
+use crate::actions::write::flow::GatedWrite;
+use crate::actions::write::flow::Interrupt;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target;
 use crate::plan::write::Action;
 use crate::ui::error::{Error, exit, ichor};
+use crate::ui::interrupt;
 use crate::ui::io::Io;
-use crate::ui::{interrupt, output};
 use crate::watch::wait;
 
 /// The same change to each of several objects.
 #[derive(Clone, Copy, Debug)]
 pub struct Batch<'a> {
-    /// The change.
-    pub action: Action,
+    /// An approval, a rejection or a deletion.
+    pub call: Call<'a>,
     /// The objects.
     pub names: &'a [String],
-    /// Whether to skip prompts.
-    pub yes: bool,
-    /// Whether to write before Git has the change.
-    pub overridden: bool,
     /// Whether an approval first removes the machine's old etcd member.
     pub replace_member: bool,
     /// Whether a deletion passes the settle time and the schedule.
@@ -37,12 +36,10 @@ pub struct Batch<'a> {
 
 impl<'a> Batch<'a> {
     /// The request without further flags.
-    pub fn new(action: Action, names: &'a [String], yes: bool) -> Self {
+    pub fn new(call: Call<'a>, names: &'a [String]) -> Self {
         Self {
-            action,
+            call,
             names,
-            yes,
-            overridden: false,
             replace_member: false,
             start: false,
             watch: false,
@@ -50,7 +47,7 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// Runs `action` for each name in turn. Returns the exit code of the first failure.
+/// Makes the change for each name in turn. Returns the exit code of the first failure.
 pub async fn run(session: &Session, batch: Batch<'_>, io: &mut Io<'_>) -> Result<u8, Error> {
     let mut interrupt = std::pin::pin!(interrupt::pressed());
     run_until(session, batch, io, interrupt.as_mut()).await
@@ -63,19 +60,18 @@ pub async fn run_until(
     io: &mut Io<'_>,
     mut interrupt: Interrupt<'_>,
 ) -> Result<u8, Error> {
-    let action = batch.action;
-    output::only(io.output, &output::CHANGES, words(action).command)?;
+    let (action, dry_run) = (batch.call.action(), session.is_dry());
     let (mut code, mut approved) = (exit::DONE, Vec::new());
-    crate::actions::write::flow::check_start(batch.start, batch.overridden)?;
+    start::require_override(session, batch.start)?;
     if batch.names.len() > 1 {
-        preflight(session, batch).await?;
+        preflight(session, batch.call, batch.names).await?;
     }
     for (index, name) in batch.names.iter().enumerate() {
         let name = &match action {
             Action::DeletePatch => name.clone(),
             _ => target::machine_name(session, name).await?,
         };
-        let (silent, dry_run) = (batch.yes, session.is_dry());
+
         let member = if batch.replace_member {
             Some(join::old_member(session, name, io).await?)
         } else {
@@ -83,47 +79,53 @@ pub async fn run_until(
         };
         let member = member.as_deref();
         let mut fingerprint = if action == Action::Approve {
-            join::confirmed(session, name, batch, io).await?
+            join::confirmed(session, name, io).await?
         } else {
             None
         };
-        let known = fingerprint.clone();
-        let asks = !silent && !dry_run;
+
         // An earlier marker would start the values of the patches that are yet to be deleted.
         let is_last = index + 1 == batch.names.len() && code == exit::DONE;
         let start = if batch.start && (index == 0 || is_last) {
-            Some(Box::pin(WithPatch::prepare(session, name, batch.names, asks, io)).await?)
+            Some(Box::pin(WithPatch::prepare(session, name, batch.names, io)).await?)
         } else {
             None
         };
-        let mut call = Call {
+        let joining = fingerprint.as_deref().map(|fingerprint| Joining {
+            fingerprint,
+            member,
+        });
+        let call = joining.map_or(batch.call, |_| Call::Approve(joining));
+        let write = GatedWrite {
             start: start.as_ref().filter(|_| is_last),
-            joining: known.as_deref().map(|fingerprint| Joining {
-                fingerprint,
-                member,
-            }),
-            override_asked: batch.overridden,
-            silent,
-            interactive: io.is_interactive(),
-            ..Call::new(session, action, name)
+            ..GatedWrite::new(session, call, name)
         };
-        let mut ended = call.perform(io, interrupt.as_mut()).await?;
-        if action == Action::Approve && fingerprint.is_none() && ended.completed && !dry_run {
-            let wait = io.output.is_none() && (batch.yes || io.in_is_terminal);
+        let mut ended = write.perform_until(io, interrupt.as_mut()).await?;
+        if let Some(record) = &ended.written
+            && action == Action::Approve
+            && fingerprint.is_none()
+            && !dry_run
+        {
+            // The user may have accepted the offer of an override.
+            let overridden = session.overridden || record.action == action.audit(true);
+            let wait = io.is_text() && (session.yes || io.in_is_terminal);
             let needed = tokio::select! {
                 needed = join::needs_fingerprint(session, name, wait, io) => needed,
                 () = interrupt.as_mut() => Err(Error::interrupted()),
             };
             if needed? {
-                fingerprint = join::confirmed(session, name, batch, io).await?;
+                fingerprint = join::confirmed(session, name, io).await?;
             }
             if let Some(fingerprint) = &fingerprint {
-                call.joining = Some(Joining {
+                let call = Call::ConfirmFingerprint(Joining {
                     fingerprint,
                     member,
                 });
-                call.fingerprint_only = true;
-                ended = call.perform(io, interrupt.as_mut()).await?;
+                let write = GatedWrite {
+                    overridden,
+                    ..GatedWrite::new(session, call, name)
+                };
+                ended = write.perform_until(io, interrupt.as_mut()).await?;
             }
         }
         if code == exit::DONE {
@@ -138,19 +140,18 @@ pub async fn run_until(
             }
             return Ok(exit::INTERRUPTED);
         }
-        if batch.watch && ended.completed && !dry_run {
+        if batch.watch && ended.written.is_some() && !dry_run {
             approved.push((name.clone(), fingerprint));
         } else if let Some(fingerprint) = &fingerprint
-            && ended.completed
+            && ended.written.is_some()
             && !dry_run
-            && io.output.is_none()
+            && io.is_text()
         {
             let followed = crate::watch::join::follow(session, name, Some(fingerprint), io).await?;
             code = if code == exit::DONE { followed } else { code };
         }
     }
     for (name, fingerprint) in approved {
-        io.lines_to_stderr |= io.output.is_some();
         let has_change = |m: &Value| {
             m["spec"]["approved"] == true && fingerprint.iter().all(|f| m["spec"]["join"] == *f)
         };
@@ -166,30 +167,28 @@ pub async fn run_until(
     Ok(code)
 }
 
-/// Checks the permissions for every object of `batch`.
-pub async fn preflight(session: &Session, batch: Batch<'_>) -> Result<(), Error> {
-    for name in batch.names {
-        let machine = match batch.action {
-            Action::DeletePatch => None,
+/// Checks the permissions to make `call` on each of the objects `names`.
+pub async fn preflight(session: &Session, call: Call<'_>, names: &[String]) -> Result<(), Error> {
+    let each = names.iter().map(async |name| {
+        let machine = match call {
+            Call::DeletePatch => None,
             _ => resources::find_machine(session, name).await.ok(),
         };
         let name = machine
             .as_ref()
             .map_or(name.as_str(), |m| name_of(&m.metadata));
-        let mut call = Call {
-            override_asked: batch.overridden,
-            ..Call::new(session, batch.action, name)
-        };
-        if let (Action::Approve, Some(machine)) = (batch.action, &machine)
+        let mut write = GatedWrite::new(session, call, name);
+        if let (Call::Approve(_), Some(machine)) = (call, &machine)
             && let Some(fingerprint) = machine.maintenance().map(|seen| seen.fingerprint.as_str())
             && join::configuring_cluster(session, machine).await.is_some()
         {
-            call.joining = Some(Joining {
+            let member = None;
+            write.call = Call::Approve(Some(Joining {
                 fingerprint,
-                member: None,
-            });
+                member,
+            }));
         }
-        call.preflight().await?;
-    }
-    Ok(())
+        write.preflight().await
+    });
+    join_all(each).await.into_iter().collect()
 }

@@ -13,9 +13,9 @@ use ichor_diagnosis::findings;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 
-use super::gated::Batch;
 use crate::client::resources;
 use crate::client::session::Session;
+use crate::ui::consent::Consent;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::view::config::base;
@@ -26,7 +26,7 @@ use crate::watch::wait;
 pub async fn confirmed(
     session: &Session,
     name: &str,
-    args: Batch<'_>,
+
     io: &mut Io<'_>,
 ) -> Result<Option<String>, Error> {
     // The write that follows reports any problem with the name.
@@ -71,23 +71,26 @@ pub async fn confirmed(
         if disks.is_empty() { "none reported".to_owned() } else { disks.join("\n                 ") },
     ));
     Box::pin(warn_of_base(session, &cluster, &machine, io)).await;
-    if !args.yes && !io.in_is_terminal {
+    // An approved control plane that cannot join would block all other work.
+    if machine.is_control_plane() {
+        session.require_terminal(io)?;
+    } else if !session.yes && !io.in_is_terminal {
         io.note(&format!("{name} will not join until its fingerprint is confirmed. Run the command in a terminal, or add --yes to accept this fingerprint."));
         return Ok(None);
     }
     let fingerprint = Ok(Some(shown.fingerprint.clone()));
-    if args.yes || session.is_dry() {
+    if !session.needs_consent() {
         return fingerprint;
     }
     for warning in findings::obstacles(&without_own_fault(cluster, name), session.clock()) {
         io.note(&warning);
     }
-    if io.confirm("Is this the fingerprint on the machine's console?") {
-        return fingerprint;
-    }
-    Err(Error::failed(format!(
-        "fingerprint not confirmed; {name} will not join the cluster"
-    )))
+    let question = Consent::Required("Is this the fingerprint on the machine's console?");
+    let declined = format!("fingerprint not confirmed; {name} will not join the cluster");
+    session
+        .obtain(question, io)
+        .map_err(|_| Error::failed(declined))?;
+    fingerprint
 }
 
 /// An unusable patch stops the join, and rules that list single addresses exclude every new machine.

@@ -15,9 +15,7 @@ use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::plan::selection::Selection;
 use crate::ui::error::{Error, exit, ichor};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::view::operation::{self, lines};
 use crate::view::progress::Display;
 use crate::watch::operation::{first_report, follow};
@@ -25,11 +23,9 @@ use crate::watch::operation::{first_report, follow};
 /// How a reboot or shutdown is requested.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    pub watch: bool,
     pub queue: bool,
     pub wait_for_storage: Option<bool>,
     pub allow_downtime: bool,
-    pub yes: bool,
 }
 
 /// One run of the command.
@@ -70,8 +66,6 @@ pub async fn run(
     mode: Option<RebootMode>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(io.output, &output::CHANGES, &verb(action))?;
-    io.lines_to_stderr = io.output.is_some();
     let machines = selection.machines(session, selection.reboot()).await?;
     let mut request = selection.request(session, &machines, action, mode, args.allow_downtime)?;
     // The default is written too, because an agent of release 0.3 waits only on request.
@@ -101,22 +95,19 @@ pub async fn run(
         action,
         args,
     };
-    let existing = this.existing().await?;
     if session.is_dry() {
-        return Box::pin(this.dry_run(existing, io)).await;
+        return Box::pin(this.dry_run(io)).await;
     }
+    let existing = this.existing().await?;
     let created = existing.is_none();
     let mut operation = if let Some(operation) = existing {
         operation
     } else {
-        if !args.watch {
-            Box::pin(this.check_plan()).await?;
-        }
+        Box::pin(this.check_plan()).await?;
         Box::pin(this.confirm(io)).await?;
         this.create().await?
     };
-    session.tell(io);
-    if !args.watch {
+    if !session.watch {
         operation = first_report(session, operation).await;
         if created && !args.queue {
             operation = this.cancel_if_blocked(operation).await?;
@@ -124,8 +115,8 @@ pub async fn run(
     }
     this.print_result(&operation, created, io).await?;
     let advice = this.quorum_advice().await;
-    if args.watch {
-        return follow(session, operation, advice, io).await;
+    if session.watch {
+        return follow(session, &mut operation, advice, io).await;
     }
     io.out_lines(lines(
         &mut Display::default(),
@@ -267,14 +258,8 @@ impl Operate<'_> {
         if let Some(notice) = &notice {
             io.note(notice);
         }
-        match io.output {
-            Some(form @ (Output::Json | Output::Yaml)) => {
-                let report = self.report(Some(operation), created, notice).await;
-                output::document(io, form, &report)?;
-            }
-            Some(Output::Name) => output::name(io, operation),
-            Some(Output::Wide) | None => {}
-        }
+        let report = self.report(Some(operation), created, notice);
+        io.result(report, [operation]).await?;
         Ok(())
     }
 }

@@ -14,7 +14,6 @@ use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::config::patch::Report;
@@ -70,7 +69,6 @@ pub async fn show(
     let objects = Objects::read(session, namespace, cluster).await;
     let mut objects = objects.unwrap_or_default();
     objects.histories = stored.unwrap_or_default();
-    session.tell(io);
     let group = objects.groups(cluster).pop().unwrap_or_default();
     let has_warned = warn_if_stale(session, &objects.machines, io).await
         | warn_if_reverted(session, name_of(&patch.metadata), &group, io);
@@ -80,14 +78,14 @@ pub async fn show(
     let format = session.format(io);
     let report = Report::new(patch, &objects.machines, &group, &format);
     let needs_attention = has_warned || report.needs_attention;
-    match io.output {
-        Some(form) if view == View::Why => {
-            let document = json!({"needsAttention": needs_attention, "items": [report]});
-            output::document(io, form, &document)?;
-        }
-        Some(form @ (Output::Json | Output::Yaml)) => output::document(io, form, &report)?,
-        Some(Output::Name) => output::name(io, patch),
-        _ => io.out_lines(report.lines(view != View::Why, &format)),
+    let lines = report.lines(view != View::Why, &format);
+    if view == View::Why {
+        io.show(
+            &json!({"needsAttention": needs_attention, "items": [report]}),
+            lines,
+        )?;
+    } else if !io.names([patch]) {
+        io.show(&report, lines)?;
     }
     Ok(match view {
         View::Why if needs_attention => exit::WAIT,
@@ -102,8 +100,7 @@ async fn watch(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let (name, cluster) = (name_of(&patch.metadata), &patch.spec.cluster_ref.name);
-    output::only(io.output, &output::TABLES, "status --watch")?;
-    let form = io.document_format();
+    io.require_format(&output::TABLES, "status --watch")?;
     let watch = Watch::new(session, objects)
         .required::<TalosConfigPatch>(Select::Name(name))
         .optional::<TalosCluster>(Select::Name(cluster))
@@ -115,11 +112,10 @@ async fn watch(
             .iter()
             .find(|p| name_of(&p.metadata) == name);
         let report = current.map(|p| Report::new(p, &objects.machines, &group, format));
-        let frame = match (report, form) {
-            (Some(report), Some(form)) => Frame::document(form, &report),
-            (Some(report), None) => Frame::lines(report.lines(true, format)),
-            (None, Some(_)) => Frame::default(),
-            (None, None) => Frame::lines([format!("TalosConfigPatch {name} was deleted.")]),
+        let frame = match report {
+            Some(report) => Frame::of(format, &report, report.lines(true, format)),
+            None if format.document.is_some() => Frame::default(),
+            None => Frame::lines([format!("TalosConfigPatch {name} was deleted.")]),
         };
         frame.ending(current.is_none().then_some(exit::DONE))
     });
@@ -129,11 +125,16 @@ async fn watch(
 /// The parsed patches of the session's namespace.
 pub async fn parsed_patches(session: &Session) -> Result<Vec<ParsedPatch>, Error> {
     let namespace = &session.namespace;
-    let list = resources::patches(session, Some(namespace)).await?;
+    let (list, clusters) = tokio::join!(
+        resources::patches(session, Some(namespace)),
+        resources::clusters(session, Some(namespace), None)
+    );
     // The rest works without permission to list clusters.
-    let clusters = resources::clusters(session, Some(namespace), None)
-        .await
-        .unwrap_or_default();
+    Ok(parse(list?, &clusters.unwrap_or_default()))
+}
+
+/// Parses `list` as the agent does for these `clusters`.
+pub fn parse(list: Vec<TalosConfigPatch>, clusters: &[TalosCluster]) -> Vec<ParsedPatch> {
     let parsed = list.into_iter().map(ParsedPatch::new).map(|mut said| {
         let name = &said.patch.spec.cluster_ref.name;
         if clusters
@@ -144,7 +145,7 @@ pub async fn parsed_patches(session: &Session) -> Result<Vec<ParsedPatch>, Error
         }
         said
     });
-    Ok(parsed.collect())
+    parsed.collect()
 }
 
 /// Whether upgrades own the Kubernetes images, so that the agent ignores them in patches.

@@ -7,14 +7,13 @@ use ichor_text::shell::Command;
 use serde_json::json;
 
 use crate::actions::audit;
-use crate::actions::write::flow::Call;
+use crate::actions::write::Call;
+use crate::actions::write::flow::GatedWrite;
 use crate::actions::write::gather::Gathered;
 use crate::actions::write::words::{Words, words};
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
-use crate::plan::write::Action;
 use crate::ui::error::{Error, exit, ichor};
-use crate::ui::interrupt;
 use crate::ui::io::Io;
 
 /// Fails unless `operation` is an unfinished rollout.
@@ -45,30 +44,25 @@ pub enum Route {
 pub async fn route(
     session: &Session,
     cluster: &TalosCluster,
-    action: Action,
+    paused: bool,
     overridden: bool,
 ) -> Result<Route, Error> {
-    let (name, paused) = (name_of(&cluster.metadata), action == Action::Pause);
+    let (name, call) = (name_of(&cluster.metadata), Call::SetPaused(paused));
     // A repeated override opens a pull request that failed earlier.
     if cluster.rollout().paused == paused && !overridden {
         return Ok(Route::Direct);
     }
-    let tracking = Box::pin(Gathered::read(session, action, name, false))
+    let tracking = Box::pin(Gathered::read(session, call.action(), name, false))
         .await?
         .tracking;
     if matches!(&tracking, TrackingDecision::Known(by) if !by.is_managed()) {
         return Ok(Route::Direct);
     }
     if overridden {
-        Call {
-            override_asked: true,
-            ..Call::new(session, action, name)
-        }
-        .preflight()
-        .await?;
+        GatedWrite::new(session, call, name).preflight().await?;
         return Ok(Route::Override);
     }
-    let verb = words(action).command;
+    let verb = words(call.action()).command;
     let command = Command::new("kubectl ichor")
         .words(verb)
         .arg(format_args!("tcl/{name}"))
@@ -80,27 +74,19 @@ pub async fn route(
 pub async fn set_paused(
     session: &Session,
     cluster: &TalosCluster,
-    action: Action,
+    paused: bool,
     route: Route,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let (name, paused) = (name_of(&cluster.metadata), action == Action::Pause);
+    let (name, call) = (name_of(&cluster.metadata), Call::SetPaused(paused));
     if route == Route::Override {
-        let mut call = Call {
-            override_asked: true,
-            silent: true,
-            interactive: io.is_interactive(),
-            ..Call::new(session, action, name)
-        };
-        let ended = Box::pin(call.perform(io, std::pin::pin!(interrupt::pressed()))).await?;
+        let ended = GatedWrite::new(&session.with_consent(), call, name)
+            .perform(io)
+            .await?;
         // These commands succeed once the cluster has the value, whatever happens in Git.
-        return Ok(if ended.completed {
-            exit::DONE
-        } else {
-            ended.code
-        });
+        return Ok(ended.written.map_or(ended.code, |_| exit::DONE));
     }
-    let Words { command, done, .. } = words(action);
+    let Words { command, done, .. } = words(call.action());
     let patch = json!({"spec": {"rollout": {"paused": paused.then_some(true)}}});
     if cluster.rollout().paused != paused {
         resources::patch(session, cluster, patch).await?;

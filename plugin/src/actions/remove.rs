@@ -15,7 +15,8 @@ use ichor_text::printable;
 use ichor_text::shell::Command;
 
 use crate::actions::audit;
-use crate::actions::gated::{self, Batch};
+use crate::actions::gated::{self};
+use crate::actions::write::Call;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::{DryRun, Session};
@@ -23,8 +24,8 @@ use crate::client::target::find;
 use crate::client::tracking::is_in_git;
 use crate::plan::write::Action;
 use crate::plan::{self, gather};
+use crate::ui::consent::Consent;
 use crate::ui::error::{Error, exit, ichor};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::view::{removal, render};
 use crate::watch::machine::watch_machine;
@@ -44,7 +45,6 @@ pub enum Afterward {
 pub struct RemovalRequest {
     pub machines: Vec<String>,
     pub afterward: Afterward,
-    pub yes: bool,
     pub watch: bool,
     pub queue: bool,
     /// The PersistentVolumeClaims whose data may be lost.
@@ -61,16 +61,6 @@ const RESUME: &str = "resume-removal";
 /// Annotations to set.
 type Annotations = Vec<(&'static str, String)>;
 
-/// Fails if a wipe needs a confirmation that cannot be asked for.
-pub fn require_confirmation(waived: bool, machines: &str, io: &Io<'_>) -> Result<(), Error> {
-    if waived || io.in_is_terminal {
-        return Ok(());
-    }
-    Err(Error::usage(format!(
-        "wiping {machines} requires confirmation, but stdin is not a terminal. To skip the prompt, add --yes"
-    )))
-}
-
 /// One run of the command.
 struct Remove<'a> {
     session: &'a Session,
@@ -79,38 +69,17 @@ struct Remove<'a> {
     name: String,
     /// The PersistentVolumeClaims whose data loss the user has accepted.
     accepted: Vec<String>,
-    overridden: bool,
 }
 
-/// Removes the machines in turn, and stops at the first failure. `overridden` is `--override`.
-pub async fn run(
-    session: &Session,
-    args: &RemovalRequest,
-    overridden: bool,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    require_confirmation(args.yes || session.is_dry(), &args.machines.join(", "), io)?;
+/// Removes the machines in turn, and stops at the first failure.
+pub async fn run(session: &Session, args: &RemovalRequest, io: &mut Io<'_>) -> Result<u8, Error> {
+    session.require_terminal(io)?;
     if args.machines.len() > 1 {
-        let all = Batch::new(Action::DeleteMachine, &args.machines, args.yes);
-        gated::preflight(session, Batch { overridden, ..all }).await?;
+        gated::preflight(session, Call::DeleteMachine, &args.machines).await?;
     }
     for name in &args.machines {
-        // Without a prompt, do not accept a Node name, because names are reused.
-        let read = if args.yes {
-            resources::machine(session, name).await
-        } else {
-            find(session, name).await
-        };
-        session.tell(io);
-        let machine = read?;
-        let mut remove = Remove {
-            session,
-            args,
-            name: name_of(&machine.metadata).to_owned(),
-            accepted: args.accept_data_loss.clone(),
-            overridden,
-        };
-        let code = Box::pin(remove.one(machine, io)).await?;
+        let machine = named(session, name).await?;
+        let code = Box::pin(Remove::new(session, args, &machine).one(machine, io)).await?;
         if code != exit::DONE {
             return Ok(code);
         }
@@ -118,19 +87,35 @@ pub async fn run(
     Ok(exit::DONE)
 }
 
-/// Cancels the removal of the machine `name`.
-pub async fn cancel(session: &Session, name: String, io: &mut Io<'_>) -> Result<u8, Error> {
-    let remove = Remove {
-        session,
-        args: &RemovalRequest::default(),
-        name,
-        accepted: Vec::new(),
-        overridden: false,
-    };
-    remove.cancel(io).await
+/// Without a prompt, does not accept a Node name, because names are reused.
+async fn named(session: &Session, name: &str) -> Result<TalosMachine, Error> {
+    if session.yes {
+        return resources::machine(session, name).await;
+    }
+    find(session, name).await
 }
 
-impl Remove<'_> {
+/// Cancels the removal of `machine`.
+pub async fn cancel(
+    session: &Session,
+    machine: &TalosMachine,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    Remove::new(session, &RemovalRequest::default(), machine)
+        .cancel(io)
+        .await
+}
+
+impl<'a> Remove<'a> {
+    fn new(session: &'a Session, args: &'a RemovalRequest, machine: &TalosMachine) -> Self {
+        Self {
+            session,
+            args,
+            name: name_of(&machine.metadata).to_owned(),
+            accepted: args.accept_data_loss.clone(),
+        }
+    }
+
     async fn one(&mut self, machine: TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
         if !machine.is_being_deleted() {
             return Box::pin(self.begin(machine, io)).await;
@@ -141,12 +126,12 @@ impl Remove<'_> {
         } else {
             machine
         };
-        if self.overridden && self.session.dry_run != DryRun::Client {
+        if self.session.overridden && self.session.dry_run != DryRun::Client {
             let code = self.propose_again(io).await?;
             if code != exit::DONE {
                 return Ok(code);
             }
-            if io.document_format().is_some() {
+            if io.is_document() {
                 return self.follow(&machine, io).await;
             }
         }
@@ -166,7 +151,11 @@ impl Remove<'_> {
             command = command.arg(format_args!("--accept-data-loss={claims}"));
         }
         let command = command
-            .words(if self.overridden { "--override" } else { "" })
+            .words(if self.session.overridden {
+                "--override"
+            } else {
+                ""
+            })
             .words(flags);
         format!("{command}{}", self.session.here())
     }
@@ -178,10 +167,9 @@ impl Remove<'_> {
 
     /// Prints the result as text or as a name.
     fn done(&self, io: &mut Io<'_>, what: &str) {
-        io.out_lines([match io.output {
-            Some(Output::Name) => format!("talosmachine.{}/{}", names::GROUP, self.name),
-            _ => self.result_line(what),
-        }]);
+        if !io.name("TalosMachine", &self.name) {
+            io.out_lines([self.result_line(what)]);
+        }
     }
 
     /// Prints a result that does not involve Git, in any format.
@@ -205,7 +193,6 @@ impl Remove<'_> {
             annotations.insert(key.to_owned(), value);
         }
         let planned = gather::plan_for(self.session, &marked, None).await;
-        self.session.tell(io);
         // Ignore the removal's own blocked state, which must not prevent resuming it.
         let mut plan = planned?.without(ichor_rules::Rule::Removal);
         if self.args.before_replacement {
@@ -219,14 +206,9 @@ impl Remove<'_> {
             plan = rules.into_iter().fold(plan, plan::Plan::without);
         }
         let format = self.session.format(io);
-        let lines = render::answer(&plan, &format, io.output == Some(Output::Wide));
-        if io.output == Some(Output::Name) || io.document_format().is_some() {
-            io.note(&lines.join("\n"));
-        } else {
-            io.out_lines(&lines);
-        }
+        io.out_lines(render::answer(&plan, &format, io.is_wide()));
         let without = plan.clone().without(Rule::LocalData);
-        let may_ask = io.in_is_terminal && !self.args.yes && !self.session.is_dry();
+        let may_ask = io.in_is_terminal && self.session.needs_consent();
         let goes_on = without.verdict == Verdict::Proceed
             || (without.verdict == Verdict::Wait && self.args.queue);
         if !plan.lost.is_empty() && may_ask && goes_on {
@@ -312,20 +294,8 @@ impl Remove<'_> {
     }
 
     /// Continues only if the user types `word`.
-    fn confirm(&self, io: &mut Io<'_>, what: &str, word: &str) -> Result<(), Error> {
-        if self.args.yes || self.session.is_dry() {
-            return Ok(());
-        }
-        let shown = if word.contains(' ') {
-            format!("{word:?}")
-        } else {
-            word.to_owned()
-        };
-        let answer = io.ask(&format!("{what}\nType {shown} to continue: "));
-        if answer.as_deref() == Some(word) {
-            return Ok(());
-        }
-        Err(Error::declined())
+    fn confirm(&self, io: &mut Io<'_>, warning: &str, word: &str) -> Result<(), Error> {
+        self.session.obtain(Consent::Typed { warning, word }, io)
     }
 
     async fn begin(&mut self, machine: TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
@@ -340,16 +310,15 @@ impl Remove<'_> {
             .await?;
             return Ok(exit::DONE);
         }
-        Box::pin(self.decided(machine, self.overridden, false, io)).await
+        Box::pin(self.decided(machine, self.gated(), false, io)).await
     }
 
     async fn follow(&self, machine: &TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
+        if self.session.is_dry() {
+            return Ok(exit::DONE);
+        }
         if self.args.watch {
-            let before = io.lines_to_stderr;
-            io.lines_to_stderr |= io.output == Some(Output::Name);
-            let code = Box::pin(watch_machine(self.session, machine, None, io)).await;
-            io.lines_to_stderr = before;
-            return code;
+            return Box::pin(watch_machine(self.session, machine, io)).await;
         }
         io.hint("To watch:", ichor("status", &self.name).words("-w"));
         Ok(exit::DONE)
@@ -362,7 +331,7 @@ impl Remove<'_> {
             .condition(REMOVAL_CONDITION)
             .is_some_and(|c| c.reason == BlockedReason::LocalData);
         if answers.is_empty() && !keeps_data && self.accepted.is_empty() {
-            let is_text = matches!(io.output, None | Some(Output::Wide));
+            let is_text = io.is_text();
             if !is_text {
                 self.report(
                     &machine,
@@ -381,10 +350,7 @@ impl Remove<'_> {
             return Ok(exit::DONE);
         }
         self.plan(&machine, io).await?;
-        if self.session.dry_run == DryRun::Client {
-            self.report(&machine, RESUME, "removal resumed", io).await?;
-            return Ok(exit::DONE);
-        }
+
         self.confirm(
             io,
             &format!(
@@ -401,11 +367,7 @@ impl Remove<'_> {
                     .collect())
             })
             .await?;
-        self.session.tell(io);
         self.report(&machine, RESUME, "removal resumed", io).await?;
-        if self.session.is_dry() {
-            return Ok(exit::DONE);
-        }
         self.follow(&machine, io).await
     }
 
@@ -420,9 +382,7 @@ impl Remove<'_> {
     }
 
     async fn cancel(&self, io: &mut Io<'_>) -> Result<u8, Error> {
-        let read = resources::machine(self.session, &self.name).await;
-        self.session.tell(io);
-        let machine = read?;
+        let machine = resources::machine(self.session, &self.name).await?;
         let judge = |m: &TalosMachine| {
             let name = name_of(&m.metadata);
             if !m.is_being_deleted() {
@@ -435,16 +395,10 @@ impl Remove<'_> {
             }
             Ok(vec![(names::CANCEL_REMOVAL, "true".to_owned())])
         };
-        judge(&machine)?;
-        if self.session.dry_run == DryRun::Client {
-            self.report(&machine, CANCEL, "removal would be canceled", io)
-                .await?;
-            return Ok(exit::DONE);
-        }
+
         // The write is conditional on the version just checked. A concurrent change causes a
         // conflict, and the check runs again.
         let machine = self.annotate(machine, &judge).await?;
-        self.session.tell(io);
         if machine.is_past_return() {
             self.report(&machine, CANCEL, "cancellation requested", io)
                 .await?;
@@ -453,11 +407,12 @@ impl Remove<'_> {
                 step(&machine)
             ));
         } else {
-            self.report(&machine, CANCEL, "removal is being canceled", io)
-                .await?;
-        }
-        if self.session.is_dry() {
-            return Ok(exit::DONE);
+            let result = if self.session.is_dry() {
+                "removal would be canceled"
+            } else {
+                "removal is being canceled"
+            };
+            self.report(&machine, CANCEL, result, io).await?;
         }
         if is_in_git(self.session, &machine).await {
             io.note(&format!("{} is managed from Git. Close any pull request that deletes the machine, because merging it would restart the removal.", self.name));

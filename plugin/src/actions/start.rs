@@ -15,6 +15,7 @@ use kube::api::ObjectMeta;
 use crate::client::access;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
+use crate::ui::consent::Consent;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 
@@ -91,16 +92,6 @@ pub(crate) fn failing_checks(cluster: &TalosCluster) -> (Vec<String>, Vec<String
     )
 }
 
-/// Asks `question`, which needs a terminal.
-pub(crate) fn confirm(question: &str, io: &mut Io<'_>) -> Result<(), Error> {
-    if !io.in_is_terminal {
-        return Err(Error::usage(
-            "nothing was started, because the confirmation needs a terminal. To skip the prompt, add --yes",
-        ));
-    }
-    io.require(question)
-}
-
 /// The marker of `--start`. It follows the patch's write at once, so that Git cannot delay the fix.
 #[derive(Debug)]
 pub struct WithPatch {
@@ -110,17 +101,26 @@ pub struct WithPatch {
     stored: OnceLock<Result<(), Error>>,
 }
 
+/// Checks that `--start` comes with `--override`.
+pub fn require_override(session: &Session, start: bool) -> Result<(), Error> {
+    if start && !session.overridden {
+        return Err(Error::usage(
+            "--start skips a safety delay, so it requires --override",
+        ));
+    }
+    Ok(())
+}
+
 impl WithPatch {
     /// Checks the permission, and confirms the patches that would go along with `name`. `all` are the command's patches.
     pub(crate) async fn prepare(
         session: &Session,
         name: &str,
         all: &[String],
-        asks: bool,
+
         io: &mut Io<'_>,
     ) -> Result<Self, Error> {
-        let patch: TalosConfigPatch =
-            resources::object(session, "talosconfigpatches", "TalosConfigPatch", name).await?;
+        let patch = super::patch::get(session, name).await?;
         let cluster = &patch.spec.cluster_ref.name;
         let scope = Scope::read(session, resources::cluster(session, cluster).await?).await?;
         require(session, "talosclusters", cluster).await?;
@@ -135,9 +135,7 @@ impl WithPatch {
                 "These patches start too, because a machine receives its patches together: {}",
                 others.join(", ")
             ));
-            if asks {
-                confirm("Start them all?", io)?;
-            }
+            session.obtain(Consent::Required("Start them all?"), io)?;
         }
         let mut marker = scope.marker(session, &scope.cluster.metadata, LIFETIME);
         marker.settled = all.to_vec();

@@ -19,7 +19,6 @@ pub struct Submission<'a> {
     pub spec: TalosOperationSpec,
     /// The machines that it acts on.
     pub machines: &'a [TalosMachine],
-    pub watch: bool,
 }
 
 impl Submission<'_> {
@@ -67,7 +66,7 @@ impl Submission<'_> {
         if !self.session.is_dry() {
             let operation = self.request(io).await?;
             then.await?;
-            return Box::pin(self.report(operation, "created", io)).await;
+            return Box::pin(report(self.session, operation, "created", io)).await;
         }
         let verb = action(&self.operation());
         for machine in self.machines {
@@ -80,38 +79,43 @@ impl Submission<'_> {
 
     /// Reports on the operation that [`Self::existing`] found.
     pub async fn attach(&self, operation: TalosOperation, io: &mut Io<'_>) -> Result<u8, Error> {
-        Box::pin(self.report(operation, "already exists; no changes were made", io)).await
+        Box::pin(report(
+            self.session,
+            operation,
+            "already exists; no changes were made",
+            io,
+        ))
+        .await
     }
 
     /// The object to create.
     pub fn operation(&self) -> TalosOperation {
         TalosOperation::new("", self.spec.clone())
     }
+}
 
-    pub async fn report(
-        &self,
-        operation: TalosOperation,
-        result: &str,
-        io: &mut Io<'_>,
-    ) -> Result<u8, Error> {
-        let (session, verb) = (self.session, action(&operation));
-        let name = name_of(&operation.metadata).to_owned();
-        session.tell(io);
-        let line = format!("TalosOperation {name} {result}.");
-        audit::changed(session, &verb, &operation, &line, io).await?;
-        if self.session.is_dry() {
-            return Ok(exit::DONE);
-        }
-        if self.watch {
-            return Box::pin(operation::follow(session, operation, None, io)).await;
-        }
-        let operation = operation::first_report(session, operation).await;
-        print(session, &operation, Display::default(), io).await;
-        if !operation.phase().is_over() {
-            suggest_next(&name, io);
-        }
-        Ok(exit_code(&operation).unwrap_or(exit::DONE))
+/// Prints that `operation` has this `result`, and then its first state or its progress.
+pub async fn report(
+    session: &Session,
+    mut operation: TalosOperation,
+    result: &str,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let name = name_of(&operation.metadata).to_owned();
+    let line = format!("TalosOperation {name} {result}.");
+    audit::changed(session, &action(&operation), &operation, &line, io).await?;
+    if session.is_dry() {
+        return Ok(exit::DONE);
     }
+    if session.watch {
+        return Box::pin(operation::follow(session, &mut operation, None, io)).await;
+    }
+    let operation = operation::first_report(session, operation).await;
+    print(session, &operation, Display::default(), io).await;
+    if !operation.phase().is_over() {
+        suggest_next(&name, io);
+    }
+    Ok(exit_code(&operation).unwrap_or(exit::DONE))
 }
 
 /// Creates `request` with a generated name. After a lost response, `existing` looks for the result.
@@ -120,8 +124,7 @@ pub async fn create_operation(
     mut request: TalosOperation,
     existing: impl Future<Output = Result<Option<TalosOperation>, Error>>,
 ) -> Result<TalosOperation, Error> {
-    let backup = request.spec.etcd_snapshot.as_ref();
-    let verb = backup.map_or_else(|| action(&request), |_| "backup".to_owned());
+    let verb = action(&request);
     let subject = single_machine(&request).unwrap_or(&request.spec.cluster_ref.name);
     request.metadata.generate_name = Some(format!("{verb}-{subject}-"));
     request.metadata.name = None;

@@ -8,26 +8,22 @@ use ichor_api::history::{ChangeRecord, TalosHistoryStatus};
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_diagnosis::history::{self, PatchSummary};
-use ichor_text::printable;
 use ichor_upgrade::undo::{Facts, component, inferred};
 
-use super::audit::{AuditRecord, GitOpsReport};
+use super::audit::AuditRecord;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
+use crate::ui::consent::Consent;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
 use crate::view::undo::Report;
 
 /// The flags of the command.
 #[derive(Clone, Copy, Debug, Default)]
-#[allow(clippy::struct_excessive_bools, reason = "independent flags")]
 pub struct Options {
-    pub yes: bool,
-    pub watch: bool,
     pub ignore_checks: bool,
     pub keep_spec: bool,
-    pub overridden: bool,
 }
 
 /// The result of an undo.
@@ -38,7 +34,7 @@ pub struct Done {
     /// The operations that return the machines.
     pub operations: Vec<TalosOperation>,
     /// The write of the spec or the patch.
-    pub written: Option<(AuditRecord, GitOpsReport)>,
+    pub written: Option<AuditRecord>,
     /// Why nothing was changed.
     pub notice: String,
 }
@@ -122,25 +118,8 @@ impl Scene {
         Facts::new(&self.cluster, &self.machines, &self.history)
     }
 
-    fn confirm(
-        &self,
-        session: &Session,
-        title: &str,
-        options: Options,
-        io: &mut Io<'_>,
-    ) -> Result<(), Error> {
-        if options.yes || session.is_dry() {
-            return Ok(());
-        }
-        if !io.in_is_terminal {
-            return Err(Error::usage(
-                "nothing was changed, because the confirmation needs a terminal. To skip the prompt, name the change and add --yes",
-            ));
-        }
-        let (namespace, place) = (&session.namespace, printable(&session.place));
-        io.require(&format!(
-            "Undo {title} in TalosCluster {namespace}/{} ({place})?",
-            self.name()
-        ))
+    fn confirm(&self, session: &Session, title: &str, io: &mut Io<'_>) -> Result<(), Error> {
+        let question = format!("Undo {title} in {}?", session.locate(self.name()));
+        session.obtain(Consent::Required(&question), io)
     }
 }

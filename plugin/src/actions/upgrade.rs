@@ -4,31 +4,36 @@ use std::collections::BTreeSet;
 
 use ichor_api::pin::Pin;
 use ichor_api::upgrade::Component;
-use ichor_text::printable;
+use ichor_api::upgrade::InstallerChoice;
 
-use crate::actions::write::flow::Call;
+use crate::actions::write::flow::GatedWrite;
 use crate::git::Change;
 use crate::plan::upgrade::Preview;
 use crate::plan::write::Action;
+use crate::ui::consent::Consent;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
-use crate::ui::{interrupt, output};
+use crate::ui::output;
 
 /// Shows the plan, asks for confirmation and writes. `preview` is `None` if nothing changes.
 pub async fn submit(
-    mut call: Call<'_>,
+    write: GatedWrite<'_>,
     preview: Option<&Preview>,
     queue: bool,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let (session, action, name) = (call.session, call.action, call.name);
+    let (session, action, name) = (write.session, write.action(), write.name);
     if let Some(preview) = preview {
         let what = if action == Action::Upgrade {
             "versions"
         } else {
             "installers"
         };
-        io.note(&preview.lines(false).join("\n"));
+        if session.is_dry() {
+            io.out_lines(preview.lines(false));
+        } else {
+            io.note(&preview.lines(false).join("\n"));
+        }
         if preview.is_blocked() && !queue {
             io.note(&format!("\nNothing was changed. To set the {what} anyway, so that the upgrade starts once it is possible, add --queue."));
             let reasons: BTreeSet<_> = preview.plan.blockers.iter().map(|b| b.reason).collect();
@@ -40,23 +45,15 @@ pub async fn submit(
             output::blocked(io, &blocked);
             return Ok(exit::WAIT);
         }
-        if !call.silent
-            && !call.session.is_dry()
-            && io.is_interactive()
-            && !io.confirm(&format!(
-                "\nSet these {what} for TalosCluster {}/{name} ({})?",
-                session.namespace,
-                printable(&session.place)
-            ))
-        {
-            return Err(Error::declined());
-        }
+        let question = format!("\nSet these {what} for {}?", session.locate(name));
+        // A script needs --yes for extensions, because the command's name does not suggest reboots.
+        let consent = match action {
+            Action::Upgrade => Consent::Optional(&question),
+            _ => Consent::Required(&question),
+        };
+        session.obtain(consent, io)?;
     }
-    call.interactive = io.is_interactive();
-    let ended = call
-        .perform(io, std::pin::pin!(interrupt::pressed()))
-        .await?;
-    Ok(ended.code)
+    Ok(write.perform(io).await?.code)
 }
 
 pub fn change((component, version): (Component, String)) -> Change {
@@ -69,9 +66,13 @@ pub fn change((component, version): (Component, String)) -> Change {
     }
 }
 
+pub fn installers(installers: &[InstallerChoice]) -> Change {
+    Change::new(
+        &["spec", "upgrades", "installers"],
+        serde_json::json!(installers),
+    )
+}
+
 pub fn pins(pins: &[Pin]) -> Change {
-    Change {
-        path: &["spec", "talos", "pins"],
-        value: serde_json::json!(pins),
-    }
+    Change::new(&["spec", "talos", "pins"], serde_json::json!(pins))
 }

@@ -6,9 +6,7 @@ use serde::Serialize;
 use crate::client::resources;
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
-use crate::ui::output;
 
 /// The plugin's own version.
 pub const CLIENT: &str = env!("CARGO_PKG_VERSION");
@@ -73,7 +71,6 @@ pub async fn run(session: &Session, io: &mut Io<'_>) -> Result<u8, Error> {
     let namespace = ichor_api::names::AGENT_NAMESPACE;
     let name = ichor_api::names::AGENT_APP;
     let (server, agent) = tokio::join!(session.get::<Info>("/version"), resources::agent(session),);
-    session.tell(io);
     let agent = match agent {
         Ok(deployment) => Agent {
             image: resources::agent_container(&deployment).and_then(|c| c.image.clone()),
@@ -104,9 +101,7 @@ pub async fn run(session: &Session, io: &mut Io<'_>) -> Result<u8, Error> {
 }
 
 fn show(versions: &Versions, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &[Output::Json, Output::Yaml], "version")?;
-    if let Some(form) = io.output {
-        output::document(io, form, versions)?;
+    if io.document(versions)? {
         return Ok(exit::DONE);
     }
     io.out_lines([format!(

@@ -14,7 +14,6 @@ use crate::plan::advice::explained;
 use crate::ui::error::{Error, exit};
 use crate::ui::format::Format;
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::view::status::is_under_pressure;
 use crate::view::why;
 
@@ -25,7 +24,6 @@ pub async fn run(
     all_namespaces: bool,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(io.output, &output::DOCUMENTS, "why")?;
     if let Some(Named {
         name,
         kind: Some(Kind::Patch),
@@ -43,6 +41,13 @@ pub async fn run(
             resources::cluster(session, name).await?;
             None
         }
+        Some(name) if kind == Some(Kind::Operation) => {
+            gone = Some(Error::not_found(
+                format!("TalosOperation {name}"),
+                &session.namespace,
+            ));
+            None
+        }
         Some(name) => match target::find(session, name).await {
             Ok(machine) => Some(machine),
             Err(missing) if missing.is_missing() => {
@@ -56,9 +61,7 @@ pub async fn run(
     let machine = machine.as_ref();
     let name = machine.map(|machine| name_of(&machine.metadata)).or(name);
     let namespace = (!all_namespaces).then_some(session.namespace.as_str());
-    let objects = Objects::with_histories(session, namespace, None).await;
-    session.tell(io);
-    let objects = objects?;
+    let objects = Objects::with_histories(session, namespace, None).await?;
     let (clusters, machines) = (&objects.clusters, &objects.machines);
     let named = objects
         .operations
@@ -70,7 +73,8 @@ pub async fn run(
         .and_then(operation::reset_machine)
         .or(name);
     let only = name.filter(|name| {
-        machine.is_none()
+        kind.is_none_or(|kind| kind == Kind::Cluster)
+            && machine.is_none()
             && named.is_none()
             && clusters.iter().any(|c| name_of(&c.metadata) == *name)
     });
@@ -96,7 +100,7 @@ pub async fn run(
                 matters.extend(cause.filter(|cause| cause.is_urgent(&group)));
             }
         }
-        if io.output.is_none() {
+        if io.is_text() {
             matters = findings::merged(&matters, &group);
         }
         let explained = explained(session, matters, &group, &format).await;
@@ -119,26 +123,24 @@ pub async fn run(
     }
     if let Some(missing) = gone.filter(|_| paragraphs.is_empty() && named.is_none()) {
         return match patch::get(session, name.unwrap_or_default()).await {
-            Ok(found) => Box::pin(patch::show(session, &found, View::Why, io)).await,
-            Err(_) => Err(missing),
+            Ok(found) if kind.is_none() => {
+                Box::pin(patch::show(session, &found, View::Why, io)).await
+            }
+            _ => Err(missing),
         };
     }
-    match (io.output, name) {
-        (Some(form), _) => output::document(io, form, &report)?,
+    match name {
+        _ if io.document(&report)? => {}
         _ if !paragraphs.is_empty() => io.out_lines(paragraphs.join(&String::new())),
-        (None, Some(name)) if machine.is_some_and(is_under_pressure) => io.out_lines([format!(
+        Some(name) if machine.is_some_and(is_under_pressure) => io.out_lines([format!(
             "Nothing is blocked, but the Node of {name} is under pressure and accepts no new pods."
         )]),
-        (None, Some(name)) if named.is_none() => {
+        Some(name) if named.is_none() => {
             io.out_lines([format!("{name} is healthy. Nothing is blocked.")]);
         }
-        (None, _) => io.out_lines(["Nothing is blocked."]),
+        _ => io.out_lines(["Nothing is blocked."]),
     }
-    Ok(if report.needs_attention {
-        exit::WAIT
-    } else {
-        exit::DONE
-    })
+    Ok(exit::wait_if(report.needs_attention))
 }
 
 /// Everything to report about the machine `name`, which may no longer exist.

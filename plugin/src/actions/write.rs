@@ -1,6 +1,6 @@
 //! Changes to objects that Argo CD or Flux may manage.
 //!
-//! [`flow::run`] reads the object and its owner, plans the write, checks the `override` permission,
+//! A [`flow::GatedWrite`] reads the object and its owner, plans the write, checks the `override` permission,
 //! writes the object and opens the pull request, in that order. A failed write is not proposed, and
 //! a failed proposal does not undo the write.
 
@@ -17,13 +17,20 @@ mod unknown;
 mod variables;
 pub mod words;
 
+use ichor_api::names;
+use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind};
 use serde_json::{Value, json};
 
 use self::content::Content;
 pub use self::unknown::refuse_unknown;
-use crate::git::Change;
+use crate::client::session::Session;
+use crate::git::{Change, Work};
 use crate::plan::write::Action;
 use crate::ui::error::{Error, ichor};
+
+const APPROVED: &[&str] = &["spec", "approved"];
+const REJECTED: &[&str] = &["spec", "rejected"];
+const PATCH: &[&str] = &["spec", "patch"];
 
 /// A change to an object.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,10 +44,7 @@ pub enum Write {
 impl Write {
     /// The new `spec.patch`, if the write sets it.
     fn patch_text(&self) -> Option<&str> {
-        let change = self
-            .changes()
-            .iter()
-            .find(|change| change.path == ["spec", "patch"]);
+        let change = self.changes().iter().find(|change| change.path == PATCH);
         change?.value.as_str()
     }
 
@@ -71,87 +75,139 @@ pub struct Joining<'a> {
     pub member: Option<&'a str>,
 }
 
-impl Wanted {
-    /// Also sets the fields that let the machine receive its configuration.
-    #[must_use]
-    pub fn joining(mut self, joining: Joining<'_>, machine: &Value) -> Self {
-        let join = Change {
-            path: &["spec", "join"],
-            value: joining.fingerprint.into(),
+/// New values for fields of a TalosCluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Targets<'a> {
+    /// The versions, pins or installers to set.
+    pub fields: &'a [Change],
+    /// The list from which a new list was computed. The object must still have that list.
+    pub base: Option<&'a Change>,
+}
+
+/// The change that a command makes to one object.
+#[derive(Clone, Copy, Debug)]
+pub enum Call<'a> {
+    /// Approves a machine. A machine in maintenance mode also needs the consent to join.
+    Approve(Option<Joining<'a>>),
+    /// Adds that consent to an approval that the command has already reported.
+    ConfirmFingerprint(Joining<'a>),
+    /// Rejects a machine that is not approved.
+    Reject,
+    /// Rejects a machine that is approved, but has not joined.
+    CancelJoin,
+    /// Deletes a TalosMachine.
+    DeleteMachine,
+    /// Replaces `spec.patch`.
+    UpdatePatch(&'a Content),
+    /// Sets `spec.patch` to this earlier value, and makes this edit in Git.
+    RestorePatch(&'a Value, &'a Work),
+    /// Deletes a TalosConfigPatch.
+    DeletePatch,
+    /// Sets versions, pins or installers.
+    Upgrade(Targets<'a>),
+    /// Sets the installers, to change system extensions.
+    Extensions(Targets<'a>),
+    /// Sets `spec.rollout.paused`.
+    SetPaused(bool),
+}
+
+impl<'a> Call<'a> {
+    /// The kind of change, which decides the route and the wording.
+    pub fn action(self) -> Action {
+        match self {
+            Self::Approve(_) | Self::ConfirmFingerprint(_) => Action::Approve,
+            Self::Reject | Self::CancelJoin => Action::Reject,
+            Self::DeleteMachine => Action::DeleteMachine,
+            Self::UpdatePatch(_) | Self::RestorePatch(..) => Action::UpdatePatch,
+            Self::DeletePatch => Action::DeletePatch,
+            Self::Upgrade(_) => Action::Upgrade,
+            Self::Extensions(_) => Action::Extensions,
+            Self::SetPaused(true) => Action::Pause,
+            Self::SetPaused(false) => Action::Resume,
+        }
+    }
+
+    fn joining(self) -> Option<Joining<'a>> {
+        match self {
+            Self::Approve(joining) => joining,
+            Self::ConfirmFingerprint(joining) => Some(joining),
+            _ => None,
+        }
+    }
+
+    fn base(self) -> Option<&'a Change> {
+        match self {
+            Self::Upgrade(targets) | Self::Extensions(targets) => targets.base,
+            _ => None,
+        }
+    }
+
+    /// Computes the write for the stored `object`. Fails if the object's state does not allow the change.
+    fn wanted(self, name: &str, object: &Value) -> Result<Wanted, Error> {
+        let is_being_deleted = object["metadata"]["deletionTimestamp"].is_string();
+        let mut changes = match self {
+            Self::DeleteMachine | Self::DeletePatch => {
+                return Ok(Wanted {
+                    write: Write::Deletion,
+                    is_live: is_being_deleted,
+                });
+            }
+            Self::Reject if object["spec"]["approved"] == true => {
+                let refusal = format!(
+                    "TalosMachine {name} cannot be rejected because it is already approved."
+                );
+                return Err(Error::refused(refusal)
+                    .hint("To remove and wipe the machine:", ichor("remove", name)));
+            }
+            Self::Upgrade(_) | Self::Extensions(_) if is_being_deleted => {
+                return Err(Error::refused(format!(
+                    "TalosCluster {name} cannot be upgraded because it is being deleted"
+                )));
+            }
+            // The two fields are mutually exclusive.
+            Self::Approve(_) | Self::ConfirmFingerprint(_) => {
+                vec![Change::new(APPROVED, true), Change::new(REJECTED, false)]
+            }
+            Self::Reject | Self::CancelJoin => {
+                vec![Change::new(REJECTED, true), Change::new(APPROVED, false)]
+            }
+            Self::UpdatePatch(content) => {
+                check_update(name, object, content, is_being_deleted)?;
+                vec![Change::new(PATCH, content.text.as_str())]
+            }
+            Self::RestorePatch(text, _) => vec![Change::new(PATCH, text.clone())],
+            Self::Upgrade(targets) | Self::Extensions(targets) => targets.fields.to_vec(),
+            Self::SetPaused(paused) => vec![Change::new(&["spec", "rollout", "paused"], paused)],
         };
-        let member = joining.member.map(|id| Change {
-            path: &["spec", "replaceMember"],
-            value: id.into(),
-        });
-        for change in [join].into_iter().chain(member) {
-            self.is_live &= change.is_made(machine);
-            if let Write::Fields(changes) = &mut self.write {
-                changes.push(change);
+        if let Some(Joining {
+            fingerprint,
+            member,
+        }) = self.joining()
+        {
+            changes.push(Change::new(&["spec", "join"], fingerprint));
+            changes.extend(member.map(|id| Change::new(&["spec", "replaceMember"], id)));
+        }
+        let is_live = changes.iter().all(|change| change.is_made(object));
+        if let Some(base) = self.base() {
+            refuse_unknown(object, base.path)?;
+            if !is_live && !base.is_made(object) {
+                let message = format!(
+                    "TalosCluster {name} was not updated, because {base} changed while the command ran"
+                );
+                return Err(Error::failed(message).note("Run the command again."));
             }
         }
-        self
+        let write = Write::Fields(changes);
+        Ok(Wanted { write, is_live })
     }
 }
 
-/// Computes the write that `action` requires for the stored `object`. `content` is for a patch
-/// update, `versions` for an upgrade, and `flags` are the connection flags for suggested commands.
-///
-/// # Errors
-/// [`Error::Refused`] if the object's state or the content does not allow the action.
-pub fn wanted(
-    action: Action,
-    name: &str,
-    object: &Value,
-    content: Option<&Content>,
-    versions: &[Change],
-    flags: &str,
-) -> Result<Wanted, Error> {
-    let is_being_deleted = object["metadata"]["deletionTimestamp"].is_string();
-    match action {
-        // `cancel` names the fields, because it rejects a machine that is approved but has not joined.
-        Action::Approve | Action::Reject if versions.is_empty() => {
-            judged(action, name, object, flags)
-        }
-        Action::UpdatePatch if versions.is_empty() => {
-            let Some(content) = content else {
-                return Err(Error::usage("no patch content was provided; use -f FILE"));
-            };
-            updated(name, object, content, is_being_deleted)
-        }
-        Action::Upgrade | Action::Extensions if is_being_deleted => Err(Error::refused(format!(
-            "TalosCluster {name} cannot be upgraded because it is being deleted"
-        ))),
-        Action::Upgrade
-        | Action::Extensions
-        | Action::Approve
-        | Action::Reject
-        | Action::UpdatePatch => Ok(Wanted {
-            write: Write::Fields(versions.to_vec()),
-            is_live: versions.iter().all(|change| change.is_made(object)),
-        }),
-        Action::Pause | Action::Resume => {
-            let change = Change {
-                path: &["spec", "rollout", "paused"],
-                value: (action == Action::Pause).into(),
-            };
-            Ok(Wanted {
-                is_live: change.is_made(object),
-                write: Write::Fields(vec![change]),
-            })
-        }
-        Action::DeletePatch | Action::DeleteMachine => Ok(Wanted {
-            write: Write::Deletion,
-            is_live: is_being_deleted,
-        }),
-    }
-}
-
-fn updated(
+fn check_update(
     name: &str,
     object: &Value,
     content: &Content,
     is_being_deleted: bool,
-) -> Result<Wanted, Error> {
+) -> Result<(), Error> {
     if is_being_deleted {
         return Err(Error::refused(format!(
             "TalosConfigPatch {name} cannot be updated because it is being deleted. To keep the patch, create it again after the deletion completes"
@@ -166,39 +222,7 @@ fn updated(
                 "TalosConfigPatch {name} was not updated because spec.patch changed in the cluster while you were editing"
             )).note("Run the command again to edit the current version."));
     }
-    let change = Change {
-        path: &["spec", "patch"],
-        value: content.text.clone().into(),
-    };
-    Ok(Wanted {
-        write: Write::Fields(vec![change]),
-        is_live: live == content.text,
-    })
-}
-
-/// Computes the write that approves or rejects a machine.
-fn judged(action: Action, name: &str, machine: &Value, flags: &str) -> Result<Wanted, Error> {
-    const APPROVED: &[&str] = &["spec", "approved"];
-    const REJECTED: &[&str] = &["spec", "rejected"];
-    if action == Action::Reject && machine["spec"]["approved"] == json!(true) {
-        return Err(Error::refused(format!(
-            "TalosMachine {name} cannot be rejected because it is already approved. To remove and wipe the machine:\n  {}{flags}",
-            ichor("remove", name)
-        )));
-    }
-    let (set, clear) = match action {
-        Action::Reject => (REJECTED, APPROVED),
-        _ => (APPROVED, REJECTED),
-    };
-    // The two fields are mutually exclusive.
-    let changes = [(set, true), (clear, false)].map(|(path, value)| Change {
-        path,
-        value: value.into(),
-    });
-    Ok(Wanted {
-        is_live: changes.iter().all(|change| change.is_made(machine)),
-        write: Write::Fields(changes.into()),
-    })
+    Ok(())
 }
 
 /// Builds the merge patch for `changes`, conditional on the version that was read.
@@ -211,4 +235,11 @@ pub fn merge_patch(changes: &[Change], object: &Value) -> Value {
         change.make(&mut patch);
     }
     patch
+}
+
+/// The untyped API of the objects that `action` changes.
+fn api(session: &Session, action: Action) -> Api<DynamicObject> {
+    let kind = GroupVersionKind::gvk(names::GROUP, names::VERSION, action.kind());
+    let resource = ApiResource::from_gvk_with_plural(&kind, action.resource());
+    Api::namespaced_with(session.client(), &session.namespace, &resource)
 }

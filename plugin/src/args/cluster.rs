@@ -6,6 +6,7 @@ use ichor_api::TalosCluster;
 
 use crate::args::complete::complete_cluster;
 use crate::args::parse::parse_cluster;
+use crate::client::kinds::{Kind, Named};
 use crate::client::resources;
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
@@ -30,12 +31,19 @@ impl ClusterArg {
 /// The cluster of the machines that a command is about.
 #[derive(Args, Clone, Debug)]
 pub struct OfFlag {
-    /// The TalosCluster. Optional if the namespace has only one
+    /// The TalosCluster to select, if the namespace has several
     #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
     pub of: Option<String>,
 }
 
 impl OfFlag {
+    /// The object that a report is about: `name`, or else this cluster.
+    pub fn subject(&self, name: Option<&Named>) -> Option<Named> {
+        let kind = Some(Kind::Cluster);
+        name.cloned()
+            .or(self.of.clone().map(|name| Named { name, kind }))
+    }
+
     /// The named or the only cluster. `command` is for the hint.
     pub async fn read(
         &self,

@@ -47,7 +47,7 @@ impl WipeFlags {
         RemovalRequest {
             machines,
             afterward,
-            yes: self.write.yes,
+
             watch: self.follow.watch,
             queue: self.queue,
             accept_data_loss: self.accept_data_loss.clone(),
@@ -127,11 +127,9 @@ impl SelectionArgs {
 impl OperateArgs {
     pub fn options(self) -> Options {
         Options {
-            watch: self.follow.watch,
             queue: self.queue || self.wait_for_storage == Some(true),
             wait_for_storage: self.wait_for_storage,
             allow_downtime: self.allow_downtime,
-            yes: self.write.yes,
         }
     }
 }

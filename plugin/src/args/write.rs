@@ -1,4 +1,5 @@
-//! The flags of every command that writes.
+//! The flags of every command that writes. `cli::parsed` passes their values to the session, so
+//! that no command can ignore one.
 
 use clap::Args;
 
@@ -10,7 +11,7 @@ pub struct WriteFlags {
     #[arg(short, long, display_order = 92)]
     pub yes: bool,
     /// Change nothing. MODE is client (if omitted), server or none
-    // `cli::parsed` passes the mode to the session, so that no command can ignore it.
+
     #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
     #[arg(
         hide_default_value = true,
@@ -18,12 +19,6 @@ pub struct WriteFlags {
         display_order = 93
     )]
     pub dry_run: DryRun,
-}
-
-impl WriteFlags {
-    pub fn skips_prompts(self) -> bool {
-        self.yes || self.dry_run != DryRun::None
-    }
 }
 
 /// For the commands whose bare `--dry-run` is a server dry run.

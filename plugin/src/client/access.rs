@@ -1,5 +1,6 @@
 //! Looks up the caller's identity and permissions, and suggests how to grant a missing permission.
 
+use futures::future::join_all;
 use ichor_api::names;
 use ichor_diagnosis::Given;
 use ichor_text::printable;
@@ -62,17 +63,15 @@ pub async fn missing(
     review: &AccessReview,
     verbs: &[&'static str],
 ) -> Result<Vec<AccessReview>, Error> {
-    let mut missing = Vec::new();
-    for verb in verbs {
+    let each = verbs.iter().map(async |verb| {
         let review = AccessReview {
             verb,
             ..review.clone()
         };
-        if !may(session, &review).await? {
-            missing.push(review);
-        }
-    }
-    Ok(missing)
+        Ok((!may(session, &review).await?).then_some(review))
+    });
+    let answers = join_all(each).await.into_iter();
+    answers.filter_map(Result::transpose).collect()
 }
 
 /// Checks that the caller has all `verbs` on the object of `review`.

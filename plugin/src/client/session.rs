@@ -1,7 +1,6 @@
 //! The connection to the API server. All requests of a command share its credentials, timeout
 //! and request log.
 
-use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -13,7 +12,6 @@ use ichor_api::names::{self, OVERRIDE_RECEIPT};
 use ichor_diagnosis::Given;
 use ichor_diagnosis::age::Clock;
 use ichor_k8s::{DirectReader, Namespaced, Object};
-use ichor_text::printable;
 use ichor_text::shell::Command;
 use ichor_upgrade::Version;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -33,6 +31,7 @@ use crate::client::percent::encode;
 use crate::ui::error::{Error, Request};
 use crate::ui::format::Format;
 use crate::ui::io::{Env, Io};
+use crate::ui::notes::Notes;
 
 /// How far a dry run goes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -66,22 +65,11 @@ const SHOW_REQUESTS: u8 = 6;
 /// State collected from responses: notes for the user, and the offset of the API server's clock.
 #[derive(Debug, Default)]
 struct Journal {
-    notes: VecDeque<String>,
-    warned: BTreeSet<String>,
+    notes: Notes,
     override_receipts: usize,
     ahead: Option<SignedDuration>,
     /// When the API server stopped responding.
     silent_since: Option<Timestamp>,
-}
-
-impl Journal {
-    /// As in kubectl, each warning is printed once.
-    fn warn(&mut self, text: String) {
-        let note = format!("Warning: {}", printable(&text));
-        if self.warned.insert(text) {
-            self.notes.push_back(note);
-        }
-    }
 }
 
 /// A connection to the API server.
@@ -102,6 +90,14 @@ pub struct Session {
     pub(crate) dry_run: DryRun,
     /// Whether the command changes something, unless it is a dry run.
     pub(crate) writes: bool,
+    /// Whether the user has given every confirmation in advance.
+    pub(crate) yes: bool,
+    /// `--override`.
+    pub overridden: bool,
+    /// `--watch` of a command that writes.
+    pub(crate) watch: bool,
+    /// Whether a person can answer a prompt, such as that of Git's credential helper.
+    pub(crate) interactive: bool,
     journal: Arc<Mutex<Journal>>,
 }
 
@@ -126,7 +122,7 @@ struct Page<T> {
 impl Session {
     /// Creates a client from a resolved kubeconfig. Runs any credential plugin; sends no request.
     pub fn connect(resolved: Resolved, timeout: Timeout, verbosity: u8) -> Result<Self, Error> {
-        let inner = ichor_k8s::connect::client(resolved.config)?;
+        let inner = ichor_k8s::connect::multiplexed(resolved.config)?;
         Ok(Self::over(
             inner,
             resolved.namespace,
@@ -159,6 +155,10 @@ impl Session {
             limit: timeout.0,
             dry_run: DryRun::None,
             writes: false,
+            yes: false,
+            overridden: false,
+            watch: false,
+            interactive: false,
             journal,
         }
     }
@@ -176,6 +176,11 @@ impl Session {
     /// Whether writes are only previewed.
     pub(crate) fn is_dry(&self) -> bool {
         self.dry_run != DryRun::None
+    }
+
+    /// Whether the command follows its work after the write.
+    pub(crate) fn follows(&self) -> bool {
+        self.watch && !self.is_dry()
     }
 
     /// The same session, with writes that only pass through admission.
@@ -351,19 +356,14 @@ impl Session {
         self.journal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Prints pending notes: the API server's warnings and, if enabled, the request log. Returns
-    /// whether anything was printed.
-    pub fn tell(&self, io: &mut Io<'_>) -> bool {
-        let notes = std::mem::take(&mut self.journal().notes);
-        for note in &notes {
-            io.note(note);
-        }
-        !notes.is_empty()
+    /// Makes `io` print the API server's warnings and, if enabled, the request log.
+    pub fn report_to(&self, io: &mut Io<'_>) {
+        io.notes = self.journal().notes.clone();
     }
 
     /// Queues a warning, unless it has been shown before.
     pub fn warn(&self, text: String) {
-        self.journal().warn(text);
+        self.journal().notes.warn(text);
     }
 
     /// Compares the plugin with the agent that wrote the status of `cluster`. Warns once if that agent
@@ -413,6 +413,8 @@ impl Session {
         Format {
             width: terminal.map(|size| size.width),
             colour: io.colour && io.out_is_terminal && !io.lines_to_stderr,
+            // A command that writes prints one record, and follows its work as text.
+            document: io.document_format().filter(|_| !self.writes),
             ..Format::plain(self.clock(), self.given.clone())
         }
     }
@@ -469,7 +471,7 @@ impl Service<http::Request<Body>> for Observer {
                     Ok(answer) => answer.status().to_string(),
                     Err(error) => error.to_string(),
                 };
-                journal.notes.push_back(format!(
+                journal.notes.add(format!(
                     "{shown} {said} in {} ms",
                     started.elapsed().as_millis()
                 ));
@@ -494,7 +496,7 @@ fn note_headers(journal: &mut Journal, headers: &http::HeaderMap) {
             if text == OVERRIDE_RECEIPT {
                 journal.override_receipts += 1;
             } else {
-                journal.warn(text);
+                journal.notes.warn(text);
             }
         }
     }

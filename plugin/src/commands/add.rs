@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use futures::future::OptionFuture;
 use ichor_api::conditions::READY;
 use ichor_api::machine::ClusterReference;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosMachineSpec, names};
 use ichor_gitops::tracking::TrackingDecision;
-use ichor_text::printable;
 use k8s_openapi::api::core::v1::Node;
-use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::actions::audit::{self, AuditRecord, GitResult, PullRequestReference};
+use crate::actions::audit::{self, GitResult};
 use crate::actions::gated::{self, Batch};
+use crate::actions::write::Call;
 use crate::actions::write::addition::Addition;
 use crate::actions::write::gather::Gathered;
 use crate::args::cluster::OfFlag;
@@ -30,9 +30,7 @@ use crate::client::session::{DryRun, Session};
 use crate::git::{self, Outcome};
 use crate::plan::write::{Action, AfterWrite, PullRequest, WritePlan, plan_write};
 use crate::ui::error::{Error, exit, ichor};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::watch::wait;
 
 /// Add a machine to a cluster
@@ -83,6 +81,8 @@ struct Add<'a> {
     args: &'a AddArgs,
     machine: TalosMachine,
     manifest: Value,
+    /// Whether Ichor sends the machine its configuration. `None` if the Nodes do not tell.
+    needs_configuration: Option<bool>,
 }
 
 /// What the command did, before the approval.
@@ -107,59 +107,63 @@ impl Added {
     }
 }
 
-/// The output of `-o json` and `-o yaml`.
-#[derive(Serialize)]
-struct Document {
-    #[serde(flatten)]
-    record: AuditRecord,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    git: Option<GitResult>,
-}
-
 pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::CHANGES, "add")?;
-    io.lines_to_stderr = io.output.is_some();
     let cluster = args.scope.read(session, "status").await?;
-    let node_name = node_name(session, args, &cluster).await;
-    let machine = machine(args, &cluster, node_name, &session.namespace);
+    let configures = cluster.spec.talos.config_secret_ref.is_some();
+    let nodes = (configures && cluster.is_local()).then(|| session.list("/api/v1/nodes", ""));
+    let nodes: Option<Vec<Node>> = OptionFuture::from(nodes).await.and_then(Result::ok);
+    let running = nodes
+        .as_deref()
+        .and_then(|nodes| running_node(nodes, &args.address));
+    // A running Node keeps its name. Otherwise Ichor names the machine, if Ichor configures it.
+    let node_name = args
+        .node_name
+        .as_ref()
+        .or(running)
+        .or(configures.then_some(&args.name));
+    let machine = machine(args, &cluster, node_name.cloned(), &session.namespace);
     validate::locally(&machine)?;
+    let has_name = |node: &Node| node.metadata.name == machine.spec.node_name;
+    let needs_configuration = match (&nodes, running) {
+        _ if !configures => Some(false),
+        (_, Some(_)) => Some(false),
+        // A Node with that name may run at an address that its status does not list.
+        (Some(nodes), None) if !nodes.iter().any(has_name) => Some(true),
+        _ => None,
+    };
     let this = Add {
         session,
         args,
+        needs_configuration,
         manifest: manifest(&machine),
         machine,
     };
     let exists = this.exists().await?;
     if session.dry_run == DryRun::Client {
-        match io.output {
-            Some(Output::Name) => output::name(io, &this.machine),
-            Some(form) => output::document(io, form, &this.manifest)?,
-            None => io.out(&ichor_yaml_edit::manifest(&this.manifest)),
+        if !io.document(&this.manifest)? && !io.names([&this.machine]) {
+            io.out(&ichor_yaml_edit::manifest(&this.manifest));
         }
         return Ok(exit::DONE);
     }
     let added = Box::pin(this.write(exists, io)).await?;
-    session.tell(io);
-    let approves = !session.is_dry() && !args.no_approve && (added.is_live || args.follow.watch);
-    if approves && !args.write.yes && !io.in_is_terminal {
-        this.print(&added, io.output, io).await?;
+    let approves = !session.is_dry() && !args.no_approve && (added.is_live || session.watch);
+    if approves && !session.yes && !io.in_is_terminal {
+        this.print(&added, true, io).await?;
         return Err(Error::usage(format!(
             "approving {} requires confirmation, but stdin is not a terminal. To accept the machine without comparing its fingerprint, add --yes. To approve it later, add --no-approve",
             args.name
         )));
     }
     // The approval prints the result. Only a change in Git has a record of its own.
-    let own_output = io
-        .output
-        .filter(|form| !approves || (added.git.is_some() && *form != Output::Name));
-    this.print(&added, own_output, io).await?;
+    let is_result = !approves || (added.git.is_some() && io.is_document());
+    this.print(&added, is_result, io).await?;
     if session.dry_run == DryRun::Server {
         return Ok(exit::DONE);
     }
-    if !added.is_live && args.follow.watch {
+    if !added.is_live && session.watch {
         this.wait_for_sync(io).await?;
     }
-    if !added.is_live && !args.follow.watch {
+    if !added.is_live && !session.watch {
         io.hint(
             "After the change is merged and synced, approve the machine:",
             ichor("approve", &args.name),
@@ -167,31 +171,15 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
     } else if args.no_approve {
         io.hint("To approve the machine:", ichor("approve", &args.name));
     } else {
-        io.lines_to_stderr &= io.output != Some(Output::Name);
-        let approval = Batch {
-            overridden: args.git.override_,
-            ..Batch::new(
-                Action::Approve,
-                std::slice::from_ref(&args.name),
-                args.write.yes,
-            )
-        };
+        let approval = Batch::new(Call::Approve(None), std::slice::from_ref(&args.name));
         return Box::pin(gated::run(&wait::through_outages(session), approval, io)).await;
     }
     Ok(exit::DONE)
 }
 
-/// A running Node keeps its name. Otherwise Ichor names the machine, if it sends its configuration.
-async fn node_name(session: &Session, args: &AddArgs, cluster: &TalosCluster) -> Option<String> {
-    if args.node_name.is_some() || cluster.spec.talos.config_secret_ref.is_none() {
-        return args.node_name.clone();
-    }
-    let mut nodes = Vec::new();
-    if cluster.is_local() {
-        let listed = session.list::<Node>("/api/v1/nodes", "").await;
-        nodes = listed.unwrap_or_default();
-    }
-    let running = nodes.into_iter().find(|node| {
+/// The name of the Node that runs at `address`.
+fn running_node<'n>(nodes: &'n [Node], address: &str) -> Option<&'n String> {
+    let running = nodes.iter().find(|node| {
         let Some(status) = &node.status else {
             return false;
         };
@@ -201,10 +189,10 @@ async fn node_name(session: &Session, args: &AddArgs, cluster: &TalosCluster) ->
             .addresses
             .iter()
             .flatten()
-            .any(|a| a.address == args.address)
+            .any(|a| a.address == address)
             && !conditions.any(|c| c.type_ == READY && c.status == "Unknown")
     });
-    running.map_or_else(|| Some(args.name.clone()), |node| node.metadata.name)
+    running?.metadata.name.as_ref()
 }
 
 fn machine(
@@ -288,10 +276,10 @@ impl Add<'_> {
     async fn write(&self, exists: bool, io: &mut Io<'_>) -> Result<Added, Error> {
         let (session, name) = (self.session, &self.machine.spec.cluster_ref.name);
         // With --override, an earlier run may have failed to open the pull request.
-        if exists && !self.args.git.override_ {
+        if exists && !session.overridden {
             return self.create(exists, io).await;
         }
-        let read = Gathered::read(session, Action::Upgrade, name, self.args.git.override_).await;
+        let read = Gathered::read(session, Action::Upgrade, name, session.overridden).await;
         let cluster = if let Ok(cluster) = read {
             cluster
         } else {
@@ -312,7 +300,7 @@ impl Add<'_> {
             }
             cluster
         };
-        match plan_write(&cluster.snapshot(Action::Upgrade, None, self.args.git.override_)) {
+        match plan_write(&cluster.snapshot(Action::Upgrade, None, session.overridden)) {
             WritePlan::Direct => self.create(exists, io).await,
             WritePlan::Refused { message, .. } => {
                 self.print_manifest(io);
@@ -383,8 +371,12 @@ impl Add<'_> {
         if !self.args.no_approve {
             let needs = |verbs| access::needs(session, "talosmachines", &self.args.name, verbs);
             access::preflight(session, &needs(&["patch"])).await?;
-            // Only the agent's first probe shows whether the machine needs its configuration, and so this verb.
-            if let Err(denied) = access::preflight(session, &needs(&["approve"])).await {
+            if self.needs_configuration != Some(false)
+                && let Err(denied) = access::preflight(session, &needs(&["approve"])).await
+            {
+                if self.needs_configuration.is_some() {
+                    return Err(denied.note("To only create the TalosMachine, add --no-approve."));
+                }
                 io.note(&format!(
                     "Warning: a machine in maintenance mode will not join: {denied}"
                 ));
@@ -416,17 +408,10 @@ impl Add<'_> {
             machine: &self.machine,
             manifest: &self.manifest,
             overridden,
-            interactive: io.is_interactive(),
         };
         let proposed = Box::pin(addition.propose(request)).await;
         let proposed = proposed.inspect_err(|_| self.print_manifest(io))?;
-        if proposed.outcome.is_none() {
-            io.out_verbatim(&proposed.patch);
-        }
-        for note in &proposed.notes {
-            io.note(&printable(note));
-        }
-        Ok(proposed.outcome)
+        Ok(proposed.print(io))
     }
 
     fn not_proposed(&self, why: &git::Error) -> Error {
@@ -446,41 +431,25 @@ impl Add<'_> {
         io.out_verbatim(&ichor_yaml_edit::manifest(&self.manifest));
     }
 
-    async fn print(
-        &self,
-        added: &Added,
-        output: Option<Output>,
-        io: &mut Io<'_>,
-    ) -> Result<(), Error> {
+    async fn print(&self, added: &Added, is_result: bool, io: &mut Io<'_>) -> Result<(), Error> {
         let dry = self.session.dry_run.suffix();
         let (name, result) = (&self.args.name, added.result);
         let line = format!("talosmachine.{} {name:?} {result}{dry}", names::GROUP);
         io.out_lines([&line]);
         io.out_lines(added.outcome.iter().map(ToString::to_string));
-        match output {
-            Some(form @ (Output::Json | Output::Yaml)) => {
-                let action = if added.overridden {
-                    "add-override"
-                } else {
-                    "add"
-                };
-                let request = added.outcome.as_ref().and_then(Outcome::request);
-                let record = AuditRecord {
-                    pull_request: request.map(PullRequestReference::from),
-                    notice: Some(line),
-                    ..audit::record(self.session, action, "TalosMachine", name).await
-                };
-                output::document(
-                    io,
-                    form,
-                    &Document {
-                        record,
-                        git: added.git,
-                    },
-                )?;
-            }
-            Some(Output::Name) => output::name(io, &self.machine),
-            Some(Output::Wide) | None => {}
+        let report = async {
+            let action = if added.overridden {
+                "add-override"
+            } else {
+                "add"
+            };
+            let mut record = audit::record(self.session, action, "TalosMachine", name).await;
+            record.add_outcome(added.outcome.as_ref());
+            (record.notice, record.gitops.git) = (Some(line), added.git);
+            record
+        };
+        if is_result {
+            io.result(report, [&self.machine]).await?;
         }
         Ok(())
     }

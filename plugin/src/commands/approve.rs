@@ -3,11 +3,11 @@
 use clap::Args;
 
 use crate::actions::gated::{self, Batch};
+use crate::actions::write::Call;
 use crate::args::examples;
 use crate::args::machines::MachinesArg;
 use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags, on_server};
 use crate::client::session::Session;
-use crate::plan::write::Action;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
 
@@ -36,9 +36,8 @@ pub struct ApproveArgs {
 pub async fn run(session: &Session, args: &ApproveArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     let batch = Batch {
         replace_member: args.replace_member,
-        overridden: args.git.override_,
-        watch: args.follow.watch,
-        ..Batch::new(Action::Approve, &args.machines.names, args.write.yes)
+        watch: session.watch,
+        ..Batch::new(Call::Approve(None), &args.machines.names)
     };
     gated::run(session, batch, io).await
 }

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use ichor_api::backup::{BackupRecord, LISTED};
 use ichor_api::machine::ClusterReference;
-use ichor_api::operation::{EtcdSnapshotOperation, OperationPhase};
+use ichor_api::operation::EtcdSnapshotOperation;
 use ichor_api::{TalosCluster, TalosOperation, TalosOperationSpec};
 use ichor_diagnosis::{advice, findings};
 use ichor_text::printable;
@@ -18,11 +18,9 @@ use crate::args::write::{WatchFlag, WriteFlags};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit, ichor};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::view::backup;
-use crate::watch::{Frame, operation};
+use crate::watch::operation;
 
 /// Take and list verified etcd backups
 #[derive(Args, Clone, Debug)]
@@ -62,13 +60,11 @@ struct Report<'a> {
 
 pub async fn run(session: &Session, args: &BackupArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     match &args.action {
-        BackupAction::Create { target, follow, .. } => {
-            output::only(io.output, &output::CHANGES, "backup create")?;
+        BackupAction::Create { target, .. } => {
             let cluster = select(session, target.name(), "backup create").await?;
-            create(session, &cluster, follow.watch, io).await
+            create(session, &cluster, io).await
         }
         BackupAction::List(target) => {
-            output::only(io.output, &output::TABLES, "backup list")?;
             let cluster = select(session, target.name(), "backup list").await?;
             list(session, &cluster, io).await
         }
@@ -100,9 +96,8 @@ async fn list(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) -> Res
         cluster.backup_status().cloned().unwrap_or_default(),
     );
     let (clock, problem) = (session.clock(), findings::backup_problem(cluster));
-    if let Some(form @ (Output::Json | Output::Yaml)) = io.output {
-        let report = json!({"cluster": name, "location": status.location, "dueAt": status.due_at, "problem": problem, "backups": status.verified});
-        output::document(io, form, &report)?;
+    let report = json!({"cluster": name, "location": status.location, "dueAt": status.due_at, "problem": problem, "backups": status.verified});
+    if io.document(&report)? {
         return Ok(exit::DONE);
     }
     if status.verified.is_empty() {
@@ -111,7 +106,7 @@ async fn list(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) -> Res
             ichor("backup create", name).words("-w"),
         );
     } else {
-        let table = backup::table(&status.verified, clock, io.output.is_some());
+        let table = backup::table(&status.verified, clock, io.is_wide());
         io.out_lines(table.folded(session.format(io).width));
         let machines = resources::machines(session, Some(&session.namespace), Some(name))
             .await
@@ -140,14 +135,8 @@ async fn list(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) -> Res
 }
 
 /// Never reuses a running backup, whose snapshot may lack the caller's latest writes.
-async fn create(
-    session: &Session,
-    object: &TalosCluster,
-    watch: bool,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+async fn create(session: &Session, object: &TalosCluster, io: &mut Io<'_>) -> Result<u8, Error> {
     let cluster = name_of(&object.metadata);
-    io.lines_to_stderr = io.output.is_some();
     let spec = TalosOperationSpec {
         cluster_ref: ClusterReference {
             name: cluster.to_owned(),
@@ -157,56 +146,29 @@ async fn create(
     };
     let (request, existing) = (TalosOperation::new("", spec), async { Ok(None) });
     let mut operation = submit::create_operation(session, request, existing).await?;
-    session.tell(io);
     if session.is_dry() {
         let line = format!("A backup of {cluster} would be requested.");
         audit::done(session, "backup", object, &line, io).await?;
         return Ok(exit::DONE);
     }
     let name = name_of(&operation.metadata).to_owned();
-    let hint = session.suggest("kubectl get talosoperation", &name, "-o wide -w");
-    if !watch {
+    let mut code = exit::DONE;
+    if session.watch {
+        code = Box::pin(operation::follow(session, &mut operation, None, io)).await?;
+    } else {
         io.out_lines([format!(
             "{cluster}: backup requested as TalosOperation {name}"
         )]);
-        io.note(&format!("To watch:\n  {hint}"));
-    } else if let Err(error) = follow(session, &mut operation, io).await {
-        io.note(&format!(
-            "\nStopped watching. The backup was not canceled. To watch again:\n  {hint}"
-        ));
-        return Err(error);
+        submit::suggest_next(&name, io);
     }
     let status = operation.status.clone().unwrap_or_default();
-    match io.output {
-        Some(form @ (Output::Json | Output::Yaml)) => {
-            let report = Report {
-                record: audit::record(session, "backup", "TalosCluster", cluster).await,
-                operation: json!({"name": name, "phase": operation.phase(), "message": status.message}),
-                backup: status.backup.as_ref(),
-            };
-            output::document(io, form, &report)?;
+    let report = async {
+        Report {
+            record: audit::record(session, "backup", "TalosCluster", cluster).await,
+            operation: json!({"name": name, "phase": operation.phase(), "message": status.message}),
+            backup: status.backup.as_ref(),
         }
-        Some(Output::Name) => output::name(io, &operation),
-        Some(Output::Wide) | None => {}
-    }
-    Ok(if watch && operation.phase() != OperationPhase::Complete {
-        exit::ERROR
-    } else {
-        exit::DONE
-    })
-}
-
-/// Updates `latest` until the operation ends or is deleted.
-async fn follow(
-    session: &Session,
-    latest: &mut TalosOperation,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    let requested = latest.clone();
-    operation::watch(session, &requested, io, |current, _, _| {
-        latest.clone_from(current);
-        Frame::lines([backup::progress(current)])
-            .ending(current.phase().is_over().then_some(exit::DONE))
-    })
-    .await
+    };
+    io.result(report, [&operation]).await?;
+    Ok(code)
 }

@@ -10,11 +10,13 @@ use ichor_diagnosis::operation::{action, reset_machine};
 use ichor_text::{abridged, printable};
 use serde_json::json;
 
+use crate::actions::audit;
 use crate::actions::changes::{self, Filter};
 use crate::actions::remove;
 use crate::actions::update::update;
-use crate::actions::write::flow::Call;
-use crate::actions::{audit, upgrade};
+use crate::actions::write::Call;
+use crate::actions::write::flow::GatedWrite;
+use crate::args::cluster::OfFlag;
 use crate::args::complete::complete_change;
 use crate::args::examples;
 use crate::args::parse::parse_status_target;
@@ -23,11 +25,9 @@ use crate::client::kinds::Named;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
-use crate::git;
-use crate::plan::write::Action;
+use crate::ui::consent::Consent;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::view::rollout::Machines;
 
 /// Cancel an operation, a removal or a join
@@ -35,10 +35,13 @@ use crate::view::rollout::Machines;
 /// Machines that have already changed stay as they are. To return them too, use undo.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("cancel reboot-demo-x7k2p", "cancel worker-1"))]
+#[command(mut_arg("of", |of| of.conflicts_with("name")))]
 pub struct CancelArgs {
     /// A TalosOperation, a TalosCluster, or a machine by name, Node or address. Optional if only one change is unfinished
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_change))]
     pub name: Option<Named>,
+    #[command(flatten)]
+    pub scope: OfFlag,
     #[command(flatten)]
     pub git: OverrideFlag,
     #[command(flatten)]
@@ -47,8 +50,7 @@ pub struct CancelArgs {
 
 /// Cancels the named change, or the only unfinished one.
 pub async fn run(session: &Session, args: &CancelArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::CHANGES, "cancel")?;
-    let filter = Filter::named(session, args.name.as_ref()).await?;
+    let filter = Filter::named(session, args.name.as_ref(), args.scope.of.as_deref()).await?;
     let (target, subject) = Box::pin(find(session, filter)).await?;
     let question = format!(
         "Cancel {} in namespace {} ({})?",
@@ -56,20 +58,13 @@ pub async fn run(session: &Session, args: &CancelArgs, io: &mut Io<'_>) -> Resul
         session.namespace,
         printable(&session.place)
     );
-    if !args.write.yes && !session.is_dry() && io.is_interactive() && !io.confirm(&question) {
-        return Err(Error::declined());
-    }
+    session.obtain(Consent::Optional(&question), io)?;
     match target {
         Target::Operation(target) => operation(session, &target, io).await,
         Target::Machine(machine) if machine.is_being_deleted() => {
-            Box::pin(remove::cancel(
-                session,
-                name_of(&machine.metadata).to_owned(),
-                io,
-            ))
-            .await
+            Box::pin(remove::cancel(session, &machine, io)).await
         }
-        Target::Machine(machine) => Box::pin(join(session, &machine, args, io)).await,
+        Target::Machine(machine) => Box::pin(join(session, &machine, io)).await,
     }
 }
 
@@ -168,12 +163,7 @@ async fn operation(
     Ok(exit::DONE)
 }
 
-async fn join(
-    session: &Session,
-    machine: &TalosMachine,
-    args: &CancelArgs,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+async fn join(session: &Session, machine: &TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
     let name = name_of(&machine.metadata);
     let check = |machine: &TalosMachine| {
         if machine.is(JOINING)
@@ -186,23 +176,8 @@ async fn join(
     };
     check(machine)?;
     if ichor_diagnosis::advice::is_from_git(machine) {
-        let changes = [
-            git::Change {
-                path: &["spec", "approved"],
-                value: false.into(),
-            },
-            git::Change {
-                path: &["spec", "rejected"],
-                value: true.into(),
-            },
-        ];
-        let call = Call {
-            versions: &changes,
-            silent: args.write.yes,
-            override_asked: args.git.override_,
-            ..Call::new(session, Action::Reject, name)
-        };
-        return Box::pin(upgrade::submit(call, None, false, io)).await;
+        let write = GatedWrite::new(session, Call::CancelJoin, name);
+        return Ok(write.perform(io).await?.code);
     }
     // The agent records its request in the status before it sends the configuration.
     update(session, machine.clone(), check).await?;

@@ -25,7 +25,6 @@ use crate::git::local::documents::unreadable;
 use crate::git::local::{Manifest, Manifests, Place, Revision};
 use crate::ui::error::{Error, exit};
 use crate::ui::io::{Env, Io};
-use crate::ui::output;
 use crate::view::check::{Base, Finding, Report, Step, failure_in_markdown};
 
 /// Check manifests, and show what merging them would do
@@ -46,8 +45,7 @@ pub struct CheckArgs {
 }
 
 pub async fn run(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::DOCUMENTS, "check")?;
-    if args.markdown && io.output.is_some() {
+    if args.markdown && !io.is_text() {
         return Err(Error::usage("--markdown cannot be combined with --output"));
     }
     let report = match check(args, env, io).await {
@@ -58,16 +56,12 @@ pub async fn run(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Err
         }
         report => report?,
     };
-    match io.output {
-        Some(form) => output::document(io, form, &report)?,
-        None if args.markdown => io.out(&report.markdown()),
-        None => io.out_lines(report.lines()),
-    }
-    Ok(if report.fails() {
-        exit::WAIT
+    if args.markdown {
+        io.out(&report.markdown());
     } else {
-        exit::DONE
-    })
+        io.show(&report, report.lines())?;
+    }
+    Ok(exit::wait_if(report.fails()))
 }
 
 async fn check(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<Report, Error> {

@@ -8,7 +8,6 @@ use clap_complete::env::{Bash, EnvCompleter, Fish, Powershell, Zsh};
 use crate::args::examples;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
-use crate::ui::output;
 
 /// Set up shell completion
 #[derive(Args, Clone, Debug)]
@@ -46,7 +45,6 @@ pub fn shell(shell: Shell) -> &'static dyn EnvCompleter {
 }
 
 pub fn run(args: &CompletionArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &[], "completion")?;
     if let Some(folder) = &args.install {
         let file = install(folder)?;
         io.note(&format!(

@@ -24,7 +24,6 @@ use crate::client::resources::{self, namespace_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::watch::wait;
 
 /// Check the Ichor installation and suggest fixes
@@ -44,7 +43,6 @@ const POLL: Duration = Duration::from_secs(2);
 /// are starting.
 pub async fn run(session: &Session, args: &DoctorArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     let timeout = args.timeout;
-    output::only(io.output, &output::DOCUMENTS, "doctor")?;
     let started = Instant::now();
     let mut announced = BTreeSet::new();
     // If the first read fails, the cause is rather the context than an outage.
@@ -54,7 +52,6 @@ pub async fn run(session: &Session, args: &DoctorArgs, io: &mut Io<'_>) -> Resul
             Some(found) => found,
             None => Box::pin(gather(session)).await?,
         };
-        session.tell(io);
         let (checks, waited) = (checks::checks(&found, session.clock()), started.elapsed());
         let Some(pending) = checks.iter().find(|c| waited < c.recheck.min(timeout)) else {
             return Ok(Some(checks));
@@ -68,10 +65,7 @@ pub async fn run(session: &Session, args: &DoctorArgs, io: &mut Io<'_>) -> Resul
     let checks = Box::pin(checks)
         .await?
         .ok_or_else(|| Error::failed("the checks did not finish within --timeout"))?;
-    match io.output {
-        Some(form) => output::document(io, form, &checks)?,
-        None => io.out_lines(checks::lines(&checks)),
-    }
+    io.show(&checks, checks::lines(&checks))?;
     let passes = |check: &Check| matches!(check.state, State::Ok | State::Warning);
     if checks.iter().all(passes) {
         Ok(exit::DONE)
@@ -131,24 +125,26 @@ async fn gather(session: &Session) -> Result<Found, Error> {
         let listed = is_listed(session, namespace).await;
         let listed = seen(listed)?.map(|listed| listed.filter(|listed| *listed).map(|_| ()));
         Ok::<_, Error>((namespace.to_owned(), listed))
-    }))
-    .await;
+    }));
     let machines = seen(machines)?;
-    let mut evidence = Box::pin(evidence::gather(session, &clusters, &machines)).await;
-    if let Some(own) = clusters
-        .iter()
-        .flatten()
-        .flatten()
-        .find(|cluster| cluster.is_local())
-    {
-        let storage = crate::plan::storage::read(session, own).await;
-        if let Ok(stores) = evidence.storage.insert(storage) {
-            stores.waive(own, None);
+    let storage = async {
+        let local = clusters.iter().flatten().flatten().find(|c| c.is_local())?;
+        let mut stores = crate::plan::storage::read(session, local).await;
+        if let Ok(stores) = &mut stores {
+            stores.waive(local, None);
         }
-    }
+        Some(stores)
+    };
+    let (listed, mut evidence, storage, health_checks) = tokio::join!(
+        listed,
+        Box::pin(evidence::gather(session, &clusters, &machines)),
+        Box::pin(storage),
+        Box::pin(health_checks::gather(session, &clusters)),
+    );
+    evidence.storage = storage;
     Ok(Found {
         evidence,
-        health_checks: Box::pin(health_checks::gather(session, &clusters)).await,
+        health_checks,
         agent: seen(agent)?,
         shipped: shipped.into_iter().collect::<Result<_, _>>()?,
         webhook: seen(webhook)?,

@@ -12,9 +12,7 @@ use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::view::drain;
 use crate::watch::store::{self, Select};
 use crate::watch::{Frame, Watch};
@@ -56,21 +54,16 @@ pub async fn run(session: &Session, args: &DrainArgs, io: &mut Io<'_>) -> Result
         Some(DrainAction::Status { name, watch }) => (name.as_str(), *watch),
         None => (args.name.as_deref().unwrap_or_default(), args.watch),
     };
-    output::only(io.output, &output::TABLES, "drain status")?;
-    let found = resources::find_machine(session, name).await;
-    session.tell(io);
-    let machine = found?;
+    let machine = resources::find_machine(session, name).await?;
     let around = Objects::around(session, &machine).await;
     if watch {
         return follow_drain(session, &machine, around, io).await;
     }
     let group = around.group(&machine);
-    match io.output {
-        Some(form @ (Output::Json | Output::Yaml)) => {
-            output::document(io, form, &drain::report(&machine, &group))?;
-        }
-        _ => io.out_lines(drain::lines(&machine, &group, &session.format(io))),
-    }
+    io.show(
+        &drain::report(&machine, &group),
+        drain::lines(&machine, &group, &session.format(io)),
+    )?;
     Ok(exit::DONE)
 }
 
@@ -80,7 +73,7 @@ async fn follow_drain(
     around: Objects,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let (name, form) = (name_of(&machine.metadata), io.document_format());
+    let name = name_of(&machine.metadata);
     let watch = Watch::new(session, around)
         .required::<TalosMachine>(Select::Name(name))
         .optional::<TalosOperation>(Select::All);
@@ -88,19 +81,18 @@ async fn follow_drain(
     let followed = watch.follow(io, |store, format| {
         let Some(machine) = store::current(&store.objects.machines, machine) else {
             let gone = json!({"machine": name, "draining": false, "exists": false});
-            let text = Frame::lines([format!("TalosMachine {name} no longer exists.")]);
-            return form
-                .map_or(text, |form| Frame::document(form, &gone))
-                .ending(exit::DONE);
+            let text = format!("TalosMachine {name} no longer exists.");
+            return Frame::of(format, &gone, [text]).ending(exit::DONE);
         };
         let group = store.objects.group(machine);
         let is_draining = drain::by_operation(machine, &group).is_some();
         let has_moved_on = std::mem::replace(&mut was_draining, is_draining) && !is_draining;
-        let frame = match form {
-            Some(form) => Frame::document(form, &drain::report(machine, &group)),
-            None if has_moved_on => Frame::lines([format!("{name} is no longer being drained.")]),
-            None => Frame::lines(drain::lines(machine, &group, format)),
+        let lines = if has_moved_on {
+            vec![format!("{name} is no longer being drained.")]
+        } else {
+            drain::lines(machine, &group, format)
         };
+        let frame = Frame::of(format, &drain::report(machine, &group), lines);
         let nothing_left = machine
             .drain_under_way()
             .is_some_and(|d| d.remaining == 0 && d.last_pass_at.is_some());

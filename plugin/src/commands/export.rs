@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use ichor_api::names;
 use ichor_gitops::tracking::{FluxKind, Subject};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::actions::write::gitops::declared;
 use crate::args::cluster::ClusterArg;
@@ -13,9 +13,7 @@ use crate::args::examples;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
-use crate::ui::output;
 
 /// Print a cluster's objects as manifests for Git
 ///
@@ -51,7 +49,6 @@ const LASTING: [&str; 4] = [
 
 pub async fn run(session: &Session, args: &ExportArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     let (cluster, only) = (args.cluster.name(), &args.only);
-    output::only(io.output, &output::DOCUMENTS, "export")?;
     let cluster = resources::named_or_only_cluster(session, cluster, "export").await?;
     let (name, namespace) = (name_of(&cluster.metadata), Some(session.namespace.as_str()));
     let (mut objects, mut selected) = (Vec::new(), BTreeSet::new());
@@ -88,7 +85,6 @@ pub async fn run(session: &Session, args: &ExportArgs, io: &mut Io<'_>) -> Resul
             objects.extend(all);
         }
     }
-    session.tell(io);
     // A sync would recreate an object that is being deleted.
     objects.retain(|object| object["metadata"]["deletionTimestamp"].is_null());
     let mut managed = Vec::new();
@@ -126,12 +122,7 @@ pub async fn run(session: &Session, args: &ExportArgs, io: &mut Io<'_>) -> Resul
         .into_iter()
         .map(|object| clean(object, &selected))
         .collect();
-    if io.output == Some(Output::Json) {
-        output::document(
-            io,
-            Output::Json,
-            &json!({"apiVersion": "v1", "kind": "List", "items": items}),
-        )?;
+    if io.json_list(&items)? {
         return Ok(exit::DONE);
     }
     let manifests: Vec<_> = items.iter().map(ichor_yaml_edit::manifest).collect();
@@ -216,6 +207,8 @@ fn clean(mut object: Value, selected: &BTreeSet<String>) -> Value {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+
+    use serde_json::json;
 
     use super::*;
 

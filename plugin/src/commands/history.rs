@@ -7,6 +7,7 @@ use ichor_diagnosis::age::seconds_between;
 use ichor_diagnosis::{State, group_all};
 use k8s_openapi::jiff::tz::TimeZone;
 
+use crate::args::cluster::OfFlag;
 use crate::args::complete::complete_change;
 use crate::args::examples;
 use crate::args::parse::{parse_period, parse_status_target};
@@ -15,16 +16,18 @@ use crate::client::resources::{self, name_of, node_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::view::history::{report, table};
 
 /// List recent and unfinished changes, with their results and causes
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("history --since 12h", "history worker-1"))]
+#[command(mut_arg("of", |of| of.conflicts_with("name")))]
 pub struct HistoryArgs {
     /// List only the changes of this cluster, machine, patch or operation, even if it was deleted
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_change))]
     pub name: Option<Named>,
+    #[command(flatten)]
+    pub scope: OfFlag,
     /// Omit the changes that ended more than this long ago, such as 12h or 7d
     #[arg(long, value_name = "TIME", value_parser = parse_period)]
     pub since: Option<i64>,
@@ -34,7 +37,7 @@ pub struct HistoryArgs {
 }
 
 pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::TABLES, "history")?;
+    let subject = args.scope.subject(args.name.as_ref());
     let namespace = (!args.all_namespaces).then_some(session.namespace.as_str());
     // Read first: in objects that are older than the history, work would seem to start again.
     let stored = resources::histories(session, namespace, None).await;
@@ -44,8 +47,17 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
         resources::operations(session, namespace),
         resources::patches(session, namespace),
     );
-    session.tell(io);
     let clusters = clusters?;
+    if let Some(name) = &args.scope.of
+        && clusters
+            .iter()
+            .all(|cluster| name_of(&cluster.metadata) != name)
+    {
+        return Err(Error::not_found(
+            format!("TalosCluster {name}"),
+            &session.namespace,
+        ));
+    }
     let mut stored = match optional(stored, "TalosHistories", "older changes", io) {
         Ok(stored) => stored.unwrap_or_default(),
         Err(error) => {
@@ -88,9 +100,7 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
         .iter()
         .flat_map(|g| g.changes(format.clock.now))
         .collect();
-    let form = io.output.filter(|form| output::DOCUMENTS.contains(form));
-    let machine = args
-        .name
+    let machine = subject
         .as_ref()
         .and_then(|named| machine_named(named, &machines));
     let mut entries = report::entries(&clusters, &operations, &changes);
@@ -102,18 +112,17 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
                 .is_some_and(|end| seconds_between(end, format.clock.now) <= since)
         };
         (!has_ended || args.since.is_none_or(is_recent))
-            && (args.name.is_none()
-                || args
-                    .name
+            && (subject.is_none()
+                || subject
                     .iter()
                     .chain(&machine)
                     .any(|named| entry.concerns(named)))
     });
-    if let Some(form) = form {
-        output::document(io, form, &entries)?;
-    } else if entries.is_empty() {
-        let of = args
-            .name
+    if io.document(&entries)? {
+        return Ok(exit::DONE);
+    }
+    if entries.is_empty() {
+        let of = subject
             .as_ref()
             .map(|named| format!(" of an object named {}", named.name));
         let period = args.since.map_or("", |_| " in that period");
@@ -124,7 +133,7 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
             &entries,
             &TimeZone::system(),
             &format,
-            io.output.is_some(),
+            io.is_wide(),
         ));
     }
     Ok(exit::DONE)

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use futures::future::join_all;
 use ichor_api::cluster::Mode;
 use ichor_api::{TalosCluster, names};
 use k8s_openapi::api::core::v1::{Node, Secret};
@@ -18,9 +19,7 @@ use crate::client::access::{self, AccessReview};
 use crate::client::resources;
 use crate::client::session::Session;
 use crate::ui::error::{Error, Request, exit};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::view::talos_account::{self, Rejection};
 use crate::watch::wait;
 
@@ -53,27 +52,25 @@ pub async fn run(session: &Session, args: &InitArgs, io: &mut Io<'_>) -> Result<
         .given
         .has_namespace
         .then_some(session.namespace.as_str());
-    output::only(
-        io.output,
-        &[Output::Json, Output::Yaml, Output::Name],
-        "init",
-    )?;
     let mut declared = if args.only_namespace {
         declare::namespace(namespace.unwrap_or(names::CLUSTERS_NAMESPACE))
     } else {
         declare(session, args, namespace).await?
     };
     // Finish all reads before printing, or a failure could pipe partial output to `kubectl apply`.
-    let mut missing = Vec::new();
-    for object in declared.objects {
+    let reads = declared.objects.into_iter().map(async |object| {
         let place = Place::of(session, &object);
-        let there = place.api.get_opt(&place.name);
-        match session.bounded(place.request("get"), there).await? {
-            Some(_) => declared.there.push(place.title),
-            None => missing.push((place, object)),
+        let read = place.api.get_opt(&place.name);
+        let exists = session.bounded(place.request("get"), read).await?.is_some();
+        Ok::<_, Error>((place, object, exists))
+    });
+    let mut missing = Vec::new();
+    for read in join_all(reads).await {
+        match read? {
+            (place, _, true) => declared.there.push(place.title),
+            (place, object, false) => missing.push((place, object)),
         }
     }
-    session.tell(io);
     if !declared.there.is_empty() {
         let there = declared.there.join(", ");
         io.note(&format!("Existing objects, left unchanged: {there}."));
@@ -89,23 +86,20 @@ pub async fn run(session: &Session, args: &InitArgs, io: &mut Io<'_>) -> Result<
         if args.apply {
             place.create(session, object.clone()).await?;
         }
-        match io.output {
-            Some(Output::Name) => io.out(&format!("{}\n", place.reference)),
-            Some(Output::Json) => items.push(object),
-            None if args.apply => {}
-            _ => output::document(io, Output::Yaml, &object)?,
+        let is_named = io.reference(&place.reference);
+        if io.is_json() {
+            items.push(object);
+        } else if io.is_document() || !(is_named || args.apply) {
+            io.manifest(&object)?;
         }
-        if args.apply && io.output != Some(Output::Name) {
+        if args.apply && !is_named {
             io.out_lines([format!("{} created", place.title)]);
         }
         if args.apply && place.request("get").resource == TALOS_ACCOUNTS {
             account = Some(place);
         }
     }
-    if io.output == Some(Output::Json) {
-        let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
-        output::document(io, Output::Json, &list)?;
-    }
+    io.json_list(&items)?;
     for note in declared.notes {
         io.note(&note);
     }

@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::actions::audit;
 use crate::actions::changes::{self, Filter};
 use crate::actions::pause::{require_rollout, route, set_paused};
+use crate::args::cluster::OfFlag;
 use crate::args::complete::complete_pause_target;
 use crate::args::examples;
 use crate::args::parse::parse_status_target;
@@ -19,18 +20,19 @@ use crate::client::access;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
-use crate::plan::write::Action;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
-use crate::ui::output;
 
 /// Pause one rollout, or the automatic rollouts of a cluster
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("pause reboot-demo-x7k2p", "pause tcl/demo"))]
+#[command(mut_arg("of", |of| of.conflicts_with("target")))]
 pub struct PauseArgs {
     /// A TalosOperation, one of its machines, or a TalosCluster. Optional if only one rollout is unfinished
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_pause_target))]
     pub target: Option<crate::client::kinds::Named>,
+    #[command(flatten)]
+    pub scope: OfFlag,
     #[command(flatten)]
     pub git: OverrideFlag,
     #[command(flatten)]
@@ -39,11 +41,12 @@ pub struct PauseArgs {
 
 /// Pauses the target. Repeating the command changes nothing.
 pub async fn run(session: &Session, args: &PauseArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::CHANGES, "pause")?;
-    let target = match Filter::named(session, args.target.as_ref()).await? {
+    let target = match Filter::named(session, args.target.as_ref(), args.scope.of.as_deref())
+        .await?
+    {
         Filter::Object(Found::Cluster(cluster)) => {
             let name = name_of(&cluster.metadata);
-            let route = route(session, &cluster, Action::Pause, args.git.override_).await?;
+            let route = route(session, &cluster, true, session.overridden).await?;
             let mut rollouts = match resources::operations(session, Some(&session.namespace)).await
             {
                 Err(error) if cluster.rollout().paused && !error.is_not_found() => {
@@ -55,7 +58,7 @@ pub async fn run(session: &Session, args: &PauseArgs, io: &mut Io<'_>) -> Result
             if cluster.rollout().paused {
                 end_starts(session, &cluster, &rollouts).await?;
             }
-            let code = set_paused(session, &cluster, Action::Pause, route, io).await?;
+            let code = set_paused(session, &cluster, true, route, io).await?;
             if code != exit::DONE {
                 return Ok(code);
             }
@@ -80,7 +83,7 @@ pub async fn run(session: &Session, args: &PauseArgs, io: &mut Io<'_>) -> Result
     if session.is_dry() {
         return Ok(exit::DONE);
     }
-    let flag = if args.git.override_ { "--override" } else { "" };
+    let flag = if session.overridden { "--override" } else { "" };
     io.hint(
         "A machine that is already restarting is not interrupted. To continue:",
         ichor("resume", &target).words(flag),

@@ -3,11 +3,11 @@
 use clap::Args;
 
 use crate::actions::gated::{self, Batch};
+use crate::actions::write::Call;
 use crate::args::examples;
 use crate::args::machines::MachinesArg;
 use crate::args::write::{OverrideFlag, WriteFlags, on_server};
 use crate::client::session::Session;
-use crate::plan::write::Action;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
 
@@ -27,9 +27,6 @@ pub struct RejectArgs {
 }
 
 pub async fn run(session: &Session, args: &RejectArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    let batch = Batch {
-        overridden: args.git.override_,
-        ..Batch::new(Action::Reject, &args.machines.names, args.write.yes)
-    };
+    let batch = Batch::new(Call::Reject, &args.machines.names);
     gated::run(session, batch, io).await
 }

@@ -30,5 +30,5 @@ pub struct RemoveArgs {
 
 pub async fn run(session: &Session, args: &RemoveArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     let request = args.wipe.request(args.machines.clone(), Afterward::Deleted);
-    remove::run(session, &request, args.git.override_, io).await
+    remove::run(session, &request, io).await
 }

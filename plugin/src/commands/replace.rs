@@ -16,6 +16,7 @@ use ichor_text::printable;
 use crate::actions::audit;
 use crate::actions::gated::{self, Batch};
 use crate::actions::remove::{self, Afterward, RemovalRequest};
+use crate::actions::write::Call;
 use crate::args::complete::complete_machine;
 use crate::args::examples;
 use crate::args::machines::{MachineArg, WipeFlags};
@@ -29,7 +30,7 @@ use crate::plan::replace::{
     self, Step, check_pair, in_maintenance, is_dead, is_ready, is_spare, require_unmanaged,
     was_wiped,
 };
-use crate::plan::write::Action;
+use crate::ui::consent::Consent;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
@@ -54,38 +55,32 @@ pub struct ReplaceArgs {
 
 /// Replaces the machine and watches each step.
 pub async fn run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::CHANGES, "replace")?;
-    io.lines_to_stderr = io.output.is_some();
     if session.is_dry() {
         return Box::pin(dry_run(session, args, io)).await;
     }
-    remove::require_confirmation(args.wipe.write.yes, &args.target.machine, io)?;
+    session.require_terminal(io)?;
     let old = find(session, &args.target.machine).await;
-    session.tell(io);
     let name = old
         .as_ref()
         .map_or(args.target.machine.as_str(), |old| name_of(&old.metadata))
         .to_owned();
     let session = &wait::through_outages(session);
-    // The steps print no documents of their own.
-    let output = io.output.take();
     let with = match &args.with {
         Some(with) => Some(target::machine_name(session, with).await?),
         None => None,
     };
-    let code = match (old, with.as_deref()) {
+    let steps = async |io: &mut Io<'_>| match (old, with.as_deref()) {
         (Ok(old), None) => Box::pin(reinstall(session, old, args, io)).await,
         (Ok(old), Some(new)) => Box::pin(exchange(session, old, new, args, io)).await,
         // The old machine has been removed, so only the join remains.
         (Err(error), Some(new))
             if error.is_not_found() && became(session, &name).await.is_some() =>
         {
-            join(session, new, args.wipe.write.yes, io).await
+            join(session, new, io).await
         }
         (Err(error), _) => Err(error),
     };
-    io.output = output;
-    let code = code?;
+    let code = io.in_steps(steps).await?;
     let new_name = with.as_deref().unwrap_or(&name);
     let stopped = format!(
         "the replacement of {name} has stopped. To see why:\n  {}",
@@ -99,7 +94,7 @@ pub async fn run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Resu
     if code == exit::DONE && is_ready(&resources::machine(session, new_name).await?) {
         Box::pin(patches::wait(session, new_name, None, io)).await?;
     }
-    if code == exit::DONE && io.output.is_some() {
+    if code == exit::DONE && !io.is_text() {
         let new = resources::machine(session, new_name).await?;
         let state = if is_ready(&new) {
             "is Ready"
@@ -121,7 +116,7 @@ async fn exchange(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let new = replace::replacement(session, with, &old).await?;
-    let (name, yes) = (name_of(&old.metadata), args.wipe.write.yes);
+    let name = name_of(&old.metadata);
     check_pair(session, &old, &new).await?;
     preflight::permissions(session, name, Some(with)).await?;
     let has_joined = new.identity().node_id.is_some();
@@ -134,29 +129,39 @@ async fn exchange(
         } else if dead {
             Box::pin(preflight::before_dead_removal(session, &old, with, io)).await?;
         }
-        if !yes {
+        if !session.yes {
             let report = Box::pin(replace::gather(session, name, Some(with))).await;
             let plans = report.as_ref().map(|r| std::slice::from_ref(&r.plan));
             for line in warnings("replacement", plans) {
                 io.note(&line);
             }
-            let question = format!(
-                "{with} replaces {name}. {name} will be REMOVED and WIPED.{}\nType {name} to continue: ",
+            let warning = &format!(
+                "{with} replaces {name}. {name} will be REMOVED and WIPED.{}",
                 if powers_off(&old) {
                     " The machine powers off after the wipe."
                 } else {
                     ""
                 }
             );
-            if io.ask(&question).as_deref() != Some(name) {
-                return Err(Error::declined());
-            }
+            session.obtain(
+                Consent::Typed {
+                    warning,
+                    word: name,
+                },
+                io,
+            )?;
         }
     }
+    // Resuming a held removal needs another confirmation.
+    let confirmed = session.with_consent();
+    let removing = if old.is_being_deleted() {
+        session
+    } else {
+        &confirmed
+    };
     let mut request = RemovalRequest {
         machines: vec![name.to_owned()],
-        // Resuming a held removal needs its own confirmation.
-        yes: yes || !old.is_being_deleted(),
+
         watch: true,
         queue: true,
         accept_data_loss: args.wipe.accept_data_loss.clone(),
@@ -165,14 +170,14 @@ async fn exchange(
     if !dead {
         // The agent may not have noticed a failure yet.
         let joined = tokio::select! {
-            joined = join(session, with, yes, io) => Some(joined),
+            joined = join(session, with, io) => Some(joined),
             () = dies(session, &old) => None,
         };
         match joined {
             Some(Ok(exit::DONE)) => {
                 require_joined(session, name, with).await?;
                 Box::pin(patches::wait(session, with, Some(name), io)).await?;
-                return Box::pin(remove::run(session, &request, false, io)).await;
+                return Box::pin(remove::run(removing, &request, io)).await;
             }
             Some(stopped) => {
                 io.note(&format!(
@@ -185,11 +190,11 @@ async fn exchange(
     }
     request.watch = false;
     request.before_replacement = !old.is_being_deleted();
-    let code = Box::pin(remove::run(session, &request, false, io)).await?;
+    let code = Box::pin(remove::run(removing, &request, io)).await?;
     if code != exit::DONE {
         return Ok(code);
     }
-    let code = join(session, with, yes, io).await?;
+    let code = join(session, with, io).await?;
     if code == exit::DONE
         && let Ok(left) = find(session, name).await
     {
@@ -258,7 +263,7 @@ async fn reinstall(
         }
         wait_for_maintenance(session, &machine, io).await?;
     }
-    let code = join(session, name, args.wipe.write.yes, io).await?;
+    let code = join(session, name, io).await?;
     if code == exit::DONE && !is_ready(&resources::machine(session, name).await?) {
         return Err(
             Error::would_wait(format!("{name} has not joined the cluster yet."))
@@ -298,7 +303,7 @@ async fn wipe(
             .wipe
             .request(vec![name.to_owned()], Afterward::JoinsAgain)
     };
-    let code = Box::pin(remove::run(session, &request, false, io)).await?;
+    let code = Box::pin(remove::run(session, &request, io)).await?;
     if code == exit::DONE && powers_off(machine) {
         io.note(&format!("{name} is powered off. Power it on to continue."));
     }
@@ -339,13 +344,13 @@ fn powers_off(machine: &TalosMachine) -> bool {
         == Some(true)
 }
 
-async fn join(session: &Session, name: &str, yes: bool, io: &mut Io<'_>) -> Result<u8, Error> {
+async fn join(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
     let machine = resources::machine(session, name).await;
     let names = [name.to_owned()];
     let approval = Batch {
         replace_member: machine
             .is_ok_and(|m| in_maintenance(&m) && m.identity().etcd_member_id.is_some()),
-        ..Batch::new(Action::Approve, &names, yes)
+        ..Batch::new(Call::Approve(None), &names)
     };
     Box::pin(gated::run(session, approval, io)).await
 }
@@ -364,7 +369,11 @@ async fn dies(session: &Session, machine: &TalosMachine) {
 async fn dry_run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     let old = find(session, &args.target.machine).await?;
     let (name, with) = (name_of(&old.metadata), args.with.as_deref());
-    let mut report = Box::pin(replace::gather(session, name, with)).await?;
+    let (report, permitted) = tokio::join!(
+        Box::pin(replace::gather(session, name, with)),
+        Box::pin(preflight::permissions(session, name, with))
+    );
+    let mut report = report?;
     let (lost, accepted) = (&report.plan.lost, &args.wipe.accept_data_loss);
     if !lost.is_empty() && lost.iter().all(|claim| accepted.contains(claim)) {
         report.plan = report.plan.without(Rule::LocalData);
@@ -379,10 +388,10 @@ async fn dry_run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Resu
             message,
         ));
     }
-    preflight::permissions(session, name, with).await?;
+    permitted?;
     if let Some(with) = with
         .filter(|_| session.dry_run == DryRun::Server && report.steps.first() == Some(&Step::Join))
-        && let failed @ 1.. = join(session, with, true, io).await?
+        && let failed @ 1.. = join(&session.with_consent(), with, io).await?
     {
         return Ok(failed);
     }

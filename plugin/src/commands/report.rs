@@ -58,7 +58,6 @@ struct Missing {
 
 /// Writes the archive. A part that cannot be read is reported, and does not fail the command.
 pub async fn run(session: &Session, args: &ReportArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::DOCUMENTS, "report")?;
     let namespace = (!args.all_namespaces).then_some(session.namespace.as_str());
     let parts = Box::pin(collect::parts(session, namespace)).await?;
     let now = session.clock().now;
@@ -90,14 +89,11 @@ pub async fn run(session: &Session, args: &ReportArgs, io: &mut Io<'_>) -> Resul
         files: files.into_iter().map(|(name, _)| name).collect(),
         missing,
     };
-    match io.output {
-        Some(form) => output::document(io, form, &summary)?,
-        None => io.out_lines([format!(
-            "Wrote {} to {}.",
-            count(summary.files.len(), "file"),
-            summary.file
-        )]),
-    }
+    let files = count(summary.files.len(), "file");
+    io.show(
+        &summary,
+        vec![format!("Wrote {files} to {}.", summary.file)],
+    )?;
     io.note("The report contains object names and machine addresses. Read it before you share it.");
     Ok(exit::DONE)
 }

@@ -19,6 +19,7 @@ use serde_json::Value;
 
 use crate::actions::audit;
 use crate::actions::changes::{self, Filter};
+use crate::args::cluster::OfFlag;
 use crate::args::complete::{complete_machine_or_node, complete_resume_target};
 use crate::args::examples;
 use crate::args::parse::{parse_machine_or_node, parse_status_target};
@@ -28,9 +29,9 @@ use crate::client::kinds::{Kind, Named};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
+use crate::ui::consent::Consent;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::watch::work;
 
 /// Resume paused or held work
@@ -40,10 +41,13 @@ use crate::watch::work;
 #[command(
     after_help = examples!("resume worker-1", "resume --skip worker-2", "resume tcp/inotify", "resume tcl/demo")
 )]
+#[command(mut_arg("of", |of| of.conflicts_with_all(["target", "skip"])))]
 pub struct ResumeArgs {
     /// A TalosMachine, a TalosOperation, a TalosCluster, or a TalosConfigPatch whose trial has failed. Optional if only one operation is paused
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_resume_target))]
     pub target: Option<Named>,
+    #[command(flatten)]
+    pub scope: OfFlag,
     /// Continue a rollout without these machines. A machine that did not recover from its reboot requires the RBAC verb override
     #[arg(long, value_name = "MACHINE", value_delimiter = ',', value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
     pub skip: Vec<String>,
@@ -60,15 +64,14 @@ pub struct ResumeArgs {
 
 /// Resumes the cluster, operation, machine or patch that `args` names.
 pub async fn run(session: &Session, args: &ResumeArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::CHANGES, "resume")?;
-    let (named, watch) = (args.target.as_ref(), args.follow.watch);
-    let (name, yes) = (named.map(|n| n.name.as_str()), args.write.skips_prompts());
+    let named = args.target.as_ref();
+    let name = named.map(|n| n.name.as_str());
     let is_wide = named.is_some_and(|n| matches!(n.kind, Some(Kind::Cluster | Kind::Patch)));
     if args.accept_loss {
         let name = name.filter(|_| !is_wide);
         let name = name.ok_or_else(|| Error::usage("--accept-loss applies only to a machine"))?;
-        let cluster = Box::pin(consent::accept_loss(session, name, yes, io)).await?;
-        return Box::pin(work::cluster(session, &cluster, None, watch, io)).await;
+        let cluster = Box::pin(consent::accept_loss(session, name, io)).await?;
+        return Box::pin(work::cluster(session, &cluster, None, io)).await;
     }
     if !args.skip.is_empty() {
         if is_wide {
@@ -76,50 +79,31 @@ pub async fn run(session: &Session, args: &ResumeArgs, io: &mut Io<'_>) -> Resul
                 "--skip applies to a TalosOperation, not to a TalosCluster or a TalosConfigPatch",
             ));
         }
-        let name = Box::pin(skip::run(session, name, &args.skip, yes, io)).await?;
-        return work::operation(session, &name, watch, io).await;
+        let name = Box::pin(skip::run(session, name, &args.skip, io)).await?;
+        return work::operation(session, &name, io).await;
     }
-    match Filter::named(session, named).await? {
-        Filter::All => {
+    match Filter::named(session, named, args.scope.of.as_deref()).await? {
+        filter @ Filter::All(_) => {
             let objects = changes::read(session).await?;
-            let mut all = Filter::All.select(session, &objects);
+            let mut all = filter.select(session, &objects);
             all.retain(|c| c.operation.map(TalosOperation::phase) == Some(OperationPhase::Paused));
             let record = changes::only(session, "resume", all, |_| true)
                 .await?
                 .record;
             let (name, title) = (&record.name, title(&record));
             // An empty variable in a script must not resume anything.
-            if !yes {
-                let title = ichor_text::printable(&title);
-                crate::actions::start::confirm(
-                    &format!("Resume TalosOperation {name} ({title})?"),
-                    io,
-                )?;
-            }
-            operation(
-                session,
-                &resources::operation(session, name).await?,
-                watch,
-                io,
-            )
-            .await
+            let title = ichor_text::printable(&title);
+            let question = format!("Resume TalosOperation {name} ({title})?");
+            session.obtain(Consent::Required(&question), io)?;
+            operation(session, &resources::operation(session, name).await?, io).await
         }
-        Filter::Patch(name) => Box::pin(patch(session, &name, watch, io)).await,
-        Filter::Object(Found::Operation(found)) => operation(session, &found, watch, io).await,
-        Filter::Object(Found::Machine(found)) => {
-            Box::pin(machine(session, &found, watch, io)).await
-        }
+        Filter::Patch(name) => Box::pin(patch(session, &name, io)).await,
+        Filter::Object(Found::Operation(found)) => operation(session, &found, io).await,
+        Filter::Object(Found::Machine(found)) => Box::pin(machine(session, &found, io)).await,
         Filter::Object(Found::Cluster(found)) => {
-            match Box::pin(cluster::run(session, &found, args, io)).await? {
+            match Box::pin(cluster::run(session, &found, io)).await? {
                 exit::DONE => {
-                    Box::pin(work::cluster(
-                        session,
-                        name_of(&found.metadata),
-                        None,
-                        watch,
-                        io,
-                    ))
-                    .await
+                    Box::pin(work::cluster(session, name_of(&found.metadata), None, io)).await
                 }
                 failed => Ok(failed),
             }
@@ -128,7 +112,7 @@ pub async fn run(session: &Session, args: &ResumeArgs, io: &mut Io<'_>) -> Resul
 }
 
 /// Repeats the failed trials of a patch.
-async fn patch(session: &Session, name: &str, watch: bool, io: &mut Io<'_>) -> Result<u8, Error> {
+async fn patch(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
     let mut machines = resources::machines(session, Some(&session.namespace), None).await?;
     machines.retain(|machine| {
         let mut entries = ichor_machine_config::on_record(machine).iter();
@@ -158,16 +142,11 @@ async fn patch(session: &Session, name: &str, watch: bool, io: &mut Io<'_>) -> R
     );
     audit::done(session, "resume", last, &line, io).await?;
     warn_if_observed(session, last, io).await;
-    work::patches(session, &last.spec.cluster_ref.name, [name], watch, io).await
+    work::patches(session, &last.spec.cluster_ref.name, [name], io).await
 }
 
 /// Repeats a failed configuration change of `machine`, or resumes the operation that includes the machine.
-async fn machine(
-    session: &Session,
-    machine: &TalosMachine,
-    watch: bool,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
+async fn machine(session: &Session, machine: &TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
     let name = name_of(&machine.metadata);
     let operations = resources::operations(session, Some(&session.namespace)).await?;
     let is_paused =
@@ -190,7 +169,7 @@ async fn machine(
                 ),
             )
         }
-        (None, Some(paused), _) => return operation(session, paused, watch, io).await,
+        (None, Some(paused), _) => return operation(session, paused, io).await,
         // A removal has no patch that could name it.
         (None, None, Some(trial)) => (
             trial,
@@ -205,20 +184,12 @@ async fn machine(
     resources::patch(session, machine, release([&hold])).await?;
     audit::done(session, "resume", machine, &line, io).await?;
     warn_if_observed(session, machine, io).await;
-    work::cluster(
-        session,
-        &machine.spec.cluster_ref.name,
-        Some(machine),
-        watch,
-        io,
-    )
-    .await
+    work::cluster(session, &machine.spec.cluster_ref.name, Some(machine), io).await
 }
 
 async fn operation(
     session: &Session,
     operation: &TalosOperation,
-    watch: bool,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let (name, phase) = (name_of(&operation.metadata), operation.phase());
@@ -237,7 +208,7 @@ async fn operation(
     resources::patch(session, operation, resume_patch(operation)).await?;
     let line = format!("talosoperation.{} {name:?} resumed", names::GROUP);
     audit::done(session, "resume", operation, &line, io).await?;
-    work::operation(session, name, watch, io).await
+    work::operation(session, name, io).await
 }
 
 /// A role that can resume a machine may be unable to read its cluster, so a failed read is ignored.

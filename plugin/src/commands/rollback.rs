@@ -16,6 +16,7 @@ use ichor_upgrade::{Installer, Version};
 
 use crate::actions::rollback::{MOST_NAMES, ignore, ignored_checks, warn_of_waits};
 use crate::actions::start;
+use crate::actions::submit;
 use crate::actions::submit::Submission;
 use crate::args::cluster::OfFlag;
 use crate::args::complete::complete_machine;
@@ -27,9 +28,9 @@ use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
 use crate::plan::selection::Selection;
+use crate::ui::consent::Consent;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
-use crate::ui::output;
 
 /// Return machines to their previous Talos image
 ///
@@ -71,14 +72,7 @@ const HOLD: &str = "An upgrade to the current image stops if it is still running
 
 /// Lists the machines and their images, asks for confirmation, and requests the operation.
 pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::CHANGES, "rollback")?;
-    io.lines_to_stderr = io.output.is_some();
-    let asks = !args.write.yes && !session.is_dry();
-    if asks && !io.in_is_terminal {
-        return Err(Error::usage(
-            "a rollback requires confirmation, but stdin is not a terminal. To skip the prompt, add --yes",
-        ));
-    }
+    session.require_terminal(io)?;
     let mut selection = SelectionArgs {
         machines: args.machines.iter().map(|m| m.name.clone()).collect(),
         all: args.all,
@@ -104,7 +98,7 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     .await?;
     let all = Vec::from_iter(&all);
     machines.retain(|m| is_selectable(&cluster, m, &all) || (is_named && image(m).is_some()));
-    let submission = submission(session, &cluster, &machines, selection, args);
+    let submission = submission(session, &cluster, &machines, selection);
     if let Some(existing) = submission.existing().await? {
         if session.is_dry() {
             io.out_lines(preview(&machines));
@@ -114,11 +108,9 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
         if args.ignore_checks && session.is_dry() {
             start::check_unpaused(&existing)?;
         } else if args.ignore_checks {
-            if asks {
-                start::confirm("Continue the rollback?", io)?;
-            }
+            session.obtain(Consent::Required("Continue the rollback?"), io)?;
             Box::pin(ignore(session, &cluster, &existing, &ignored, io)).await?;
-            return Box::pin(submission.report(existing, "continues", io)).await;
+            return Box::pin(submit::report(session, existing, "continues", io)).await;
         }
         return Box::pin(submission.attach(existing, io)).await;
     }
@@ -147,15 +139,18 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
         io,
     ))
     .await;
-    if asks {
-        confirm(session, &cluster, &machines, io)?;
-    }
+    let question = format!(
+        "Drain, roll back and reboot {} in {}?",
+        count(machines.len(), "machine"),
+        session.locate(name_of(&cluster.metadata))
+    );
+    session.obtain(Consent::Required(&question), io)?;
     if session.is_dry() {
         return Box::pin(submission.submit(std::future::ready(Ok(())), io)).await;
     }
     let operation = submission.request(io).await?;
     Box::pin(ignore(session, &cluster, &operation, &ignored, io)).await?;
-    Box::pin(submission.report(operation, "created", io)).await
+    Box::pin(submit::report(session, operation, "created", io)).await
 }
 
 /// The cluster whose upgraded machines are all meant, if `names` is that cluster or its last upgrade.
@@ -203,7 +198,6 @@ fn submission<'a>(
     cluster: &TalosCluster,
     machines: &'a [TalosMachine],
     selection: Selection<'_>,
-    args: &RollbackArgs,
 ) -> Submission<'a> {
     // A selector would also reach machines that are upgraded while the user reads the prompt.
     let selection = if machines.len() <= MOST_NAMES {
@@ -222,29 +216,7 @@ fn submission<'a>(
         session,
         spec,
         machines,
-        watch: args.follow.watch,
     }
-}
-
-fn confirm(
-    session: &Session,
-    cluster: &TalosCluster,
-    machines: &[TalosMachine],
-    io: &mut Io<'_>,
-) -> Result<(), Error> {
-    let name = name_of(&cluster.metadata);
-    let action = format!(
-        "Drain, roll back and reboot {}",
-        count(machines.len(), "machine")
-    );
-    start::confirm(
-        &format!(
-            "{action} in TalosCluster {}/{name} ({})?",
-            session.namespace,
-            printable(&session.place)
-        ),
-        io,
-    )
 }
 
 /// The cluster of all of `machines`. Fails if there are none.

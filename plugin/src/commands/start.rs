@@ -15,6 +15,7 @@ use ichor_text::{abridged, printable};
 use crate::actions::audit;
 use crate::actions::changes::{self, Filter};
 use crate::actions::start::{self, LIFETIME, Scope, check_unpaused};
+use crate::args::cluster::OfFlag;
 use crate::args::complete::complete_change;
 use crate::args::examples;
 use crate::args::parse::{parse_lifetime, parse_status_target};
@@ -23,9 +24,9 @@ use crate::client::kinds::Named;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
+use crate::ui::consent::Consent;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::watch::work;
 
 /// Start one waiting change now, outside its window
@@ -33,10 +34,13 @@ use crate::watch::work;
 /// The change passes the maintenance windows, spec.rollout.paused and the settle time. Every other safety rule applies, and other operations keep waiting. Starting a patch or a Talos upgrade starts all pending patches. Requires the RBAC verb override.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("start", "start tcp/kubelet --dry-run"))]
+#[command(mut_arg("of", |of| of.conflicts_with("name")))]
 pub struct StartArgs {
     /// A TalosOperation or TalosConfigPatch, or its cluster or machine. Optional if only one change is unfinished
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_change))]
     pub name: Option<Named>,
+    #[command(flatten)]
+    pub scope: OfFlag,
     /// Also pass the health checks that fail now
     #[arg(long)]
     pub ignore_checks: bool,
@@ -51,8 +55,6 @@ pub struct StartArgs {
 
 /// Lists everything that would start, asks for confirmation, and stores the markers.
 pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::CHANGES, "start")?;
-    io.lines_to_stderr = io.output.is_some();
     let objects = changes::read(session).await?;
     let change = Box::pin(find(session, args, &objects)).await?;
     let (name, operation) = (change.cluster, change.operation);
@@ -104,16 +106,8 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
     }
     marker.operation = operation.and_then(|own| own.metadata.name.clone());
     let is_dry = session.is_dry();
-    if !args.write.yes && !is_dry {
-        start::confirm(
-            &format!(
-                "Start this now in TalosCluster {}/{name} ({})?",
-                session.namespace,
-                printable(&session.place)
-            ),
-            io,
-        )?;
-    }
+    let question = format!("Start this now in {}?", session.locate(name));
+    session.obtain(Consent::Required(&question), io)?;
     if !patches.is_empty() {
         resources::patch(session, cluster, Start::patch(Some(&marker))).await?;
     }
@@ -125,20 +119,19 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
             point(&marker.expires)
         )
     };
-    let line = match io.output {
-        Some(_) => format!("{}\n{line}", listed.join("\n")),
-        None => line,
-    };
+    // A document has no other place for the list.
+    listed.retain(|_| !io.is_text());
+    let line = [listed, vec![line]].concat().join("\n");
     let Some(operation) = operation else {
         audit::changed(session, "start", cluster, &line, io).await?;
-        return work::patches(session, name, patches, args.follow.watch, io).await;
+        return work::patches(session, name, patches, io).await;
     };
     marker.uid = operation.metadata.uid.clone().unwrap_or_default();
     marker.operation = None;
     marker.inputs.take_if(|_| !operation.is_automatic());
     resources::patch(session, operation, Start::patch(Some(&marker))).await?;
     audit::changed(session, "start", operation, &line, io).await?;
-    work::operation(session, &change.record.name, args.follow.watch, io).await
+    work::operation(session, &change.record.name, io).await
 }
 
 async fn find<'a>(
@@ -156,7 +149,7 @@ async fn find<'a>(
         all = Filter::Patch(bare.name.clone()).select(session, objects);
     }
     if all.is_empty() {
-        let filter = Filter::named(session, args.name.as_ref()).await?;
+        let filter = Filter::named(session, args.name.as_ref(), args.scope.of.as_deref()).await?;
         all = filter.select(session, objects);
     }
     if args.name.is_some() {

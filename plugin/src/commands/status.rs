@@ -5,9 +5,11 @@ pub mod operation;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
+use futures::future::OptionFuture;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosHistory, TalosMachine, TalosOperation};
 
 use crate::actions::patch;
+use crate::args::cluster::OfFlag;
 use crate::args::complete::complete_status_target;
 use crate::args::examples;
 use crate::args::parse::parse_status_target;
@@ -16,7 +18,6 @@ use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::status;
@@ -26,10 +27,13 @@ use crate::watch::{Frame, Watch};
 /// Show the status of clusters, or of one object
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("status", "status cp-1 -w", "status tcp/inotify"))]
+#[command(mut_arg("of", |of| of.conflicts_with("name")))]
 pub struct StatusArgs {
     /// A TalosCluster, TalosMachine, Node, TalosOperation (top/NAME) or TalosConfigPatch (tcp/NAME). Defaults to all clusters in the namespace
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_status_target))]
     pub name: Option<Named>,
+    #[command(flatten)]
+    pub scope: OfFlag,
     /// Include all namespaces
     #[arg(short = 'A', long)]
     pub all_namespaces: bool,
@@ -41,75 +45,44 @@ pub struct StatusArgs {
 const LEASE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(10);
 
 pub async fn run(session: &Session, args: &StatusArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    if let Some(Named {
-        name,
-        kind: Some(Kind::Operation),
-    }) = &args.name
+    let namespace = (!args.all_namespaces).then_some(session.namespace.as_str());
+    let subject = args.scope.subject(args.name.as_ref());
+    if let Some(named) = &subject
+        && !is_cluster(session, named, namespace).await?
     {
-        return Box::pin(operation::status(session, name, args.watch, io)).await;
+        return Box::pin(show_object(session, named, args.watch, io)).await;
     }
-    let namespace = (!args.all_namespaces).then(|| session.namespace.clone());
-    let view = patch::View::Status { watch: args.watch };
-    if let Some(Named {
-        name,
-        kind: Some(Kind::Patch),
-    }) = &args.name
-    {
-        let found = patch::get(session, name).await?;
-        return Box::pin(patch::show(session, &found, view, io)).await;
-    }
-    if let Some(Named { name, .. }) = &args.name
-        && !is_cluster(session, name, namespace.as_deref()).await?
-    {
-        let shown = machine::show(session, name, args.watch, io).await;
-        if shown.as_ref().is_err_and(Error::is_missing)
-            && let Ok(found) = patch::get(session, name).await
-        {
-            return Box::pin(patch::show(session, &found, view, io)).await;
-        }
-        if shown.as_ref().is_err_and(Error::is_missing)
-            && resources::operation(session, name).await.is_ok()
-        {
-            return Box::pin(crate::commands::status::operation::status(
-                session, name, args.watch, io,
-            ))
-            .await;
-        }
-        return shown;
-    }
+    let only = subject.as_ref().map(|named| named.name.as_str());
     if args.watch {
-        output::only(io.output, &output::TABLES, "status --watch")?;
-        return Box::pin(watch(session, args, namespace.as_deref(), io)).await;
+        io.require_format(&output::TABLES, "status --watch")?;
+        return Box::pin(watch(session, namespace, only, io)).await;
     }
-    let only = args.name.as_ref().map(|named| named.name.as_str());
     // List concurrently, so that the command takes one round trip.
     let (histories, objects) = tokio::join!(
-        histories(session, namespace.as_deref(), only, io.output),
-        Objects::read(session, namespace.as_deref(), only),
+        histories(session, namespace, only, io.is_text()),
+        Objects::read(session, namespace, only),
     );
-    session.tell(io);
     let objects = Objects {
         histories,
         ..objects?
     };
     let groups = objects.groups(only);
-    match io.output {
-        Some(form @ (Output::Json | Output::Yaml)) => {
-            output::document(io, form, &status::report(&groups, session.clock()))?;
+    if io.is_document() {
+        io.document(&status::report(&groups, session.clock()))?;
+    }
+    for group in &groups {
+        io.names(group.cluster);
+        io.names(group.machines.iter().copied());
+    }
+    if io.is_text() && groups.is_empty() {
+        io.note(&none_found(namespace));
+        if namespace.is_some()
+            && let Some(elsewhere) = resources::elsewhere(session, "status").await
+        {
+            io.note(&elsewhere);
         }
-        Some(Output::Name) => io.out_lines(status::name_lines(&groups)),
-        _ if groups.is_empty() => {
-            io.note(&none_found(namespace.as_deref()));
-            if namespace.is_some()
-                && let Some(elsewhere) = resources::elsewhere(session, "status").await
-            {
-                io.note(&elsewhere);
-            }
-        }
-        _ => {
-            let wide = io.output == Some(Output::Wide);
-            io.out_lines(status::lines(&groups, &session.format(io), wide));
-        }
+    } else if io.is_text() {
+        io.out_lines(status::lines(&groups, &session.format(io), io.is_wide()));
     }
     Ok(exit::DONE)
 }
@@ -119,22 +92,57 @@ async fn histories(
     session: &Session,
     namespace: Option<&str>,
     only: Option<&str>,
-    output: Option<Output>,
+    is_text: bool,
 ) -> Vec<TalosHistory> {
-    match output {
-        None | Some(Output::Wide) => resources::histories(session, namespace, only)
-            .await
-            .unwrap_or_default(),
-        Some(_) => Vec::new(),
-    }
+    let read = OptionFuture::from(is_text.then(|| resources::histories(session, namespace, only)));
+    read.await.and_then(Result::ok).unwrap_or_default()
 }
 
-/// Whether `name` is a TalosCluster. Otherwise it is treated as a machine's name.
-async fn is_cluster(session: &Session, name: &str, namespace: Option<&str>) -> Result<bool, Error> {
-    let found = resources::clusters(session, namespace, Some(name)).await?;
+async fn is_cluster(
+    session: &Session,
+    named: &Named,
+    namespace: Option<&str>,
+) -> Result<bool, Error> {
+    if named.kind.is_some_and(|kind| kind != Kind::Cluster) {
+        return Ok(false);
+    }
+    let found = resources::clusters(session, namespace, Some(&named.name)).await?;
     Ok(found
         .iter()
-        .any(|cluster| name_of(&cluster.metadata) == name))
+        .any(|cluster| name_of(&cluster.metadata) == named.name))
+}
+
+/// A name without a type is a machine, else a patch, else an operation.
+async fn show_object(
+    session: &Session,
+    Named { name, kind }: &Named,
+    watch: bool,
+    io: &mut Io<'_>,
+) -> Result<u8, Error> {
+    let mut show = async |kind| match kind {
+        Kind::Cluster => Err(
+            Error::not_found(format!("TalosCluster {name}"), &session.namespace)
+                .preferring(resources::elsewhere(session, "status").await),
+        ),
+        Kind::Machine | Kind::Node => machine::show(session, name, watch, io).await,
+        Kind::Operation => operation::status(session, name, watch, io).await,
+        Kind::Patch => {
+            let found = patch::get(session, name).await?;
+            patch::show(session, &found, patch::View::Status { watch }, io).await
+        }
+    };
+    let shown = Box::pin(show(kind.unwrap_or(Kind::Machine))).await;
+    if kind.is_some() || !shown.as_ref().is_err_and(Error::is_missing) {
+        return shown;
+    }
+    match tokio::join!(
+        patch::get(session, name),
+        resources::operation(session, name)
+    ) {
+        (Ok(_), _) => Box::pin(show(Kind::Patch)).await,
+        (_, Ok(_)) => Box::pin(show(Kind::Operation)).await,
+        _ => shown,
+    }
 }
 
 fn none_found(namespace: Option<&str>) -> String {
@@ -146,15 +154,14 @@ fn none_found(namespace: Option<&str>) -> String {
 
 async fn watch(
     session: &Session,
-    args: &StatusArgs,
     namespace: Option<&str>,
+    only: Option<&str>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let only = args.name.as_ref().map(|named| named.name.as_str());
     // The shipped roles can get the Lease, but not watch it.
-    let (output, mut objects) = (io.output, Objects::default());
+    let (is_text, wide, mut objects) = (io.is_text(), io.is_wide(), Objects::default());
     let unwatched = async || {
-        let histories = histories(session, namespace, only, output);
+        let histories = histories(session, namespace, only, is_text);
         tokio::join!(resources::leaderless_since(session), histories)
     };
     let keep = |objects: &mut Objects, read| (objects.leaderless_since, objects.histories) = read;
@@ -169,13 +176,13 @@ async fn watch(
         .polling(LEASE_INTERVAL, unwatched, keep);
     let followed = watch.follow(io, |Store { objects, .. }, format| {
         let groups = objects.groups(only);
-        if let Some(form @ (Output::Json | Output::Yaml)) = output {
-            return Frame::document(form, &status::report(&groups, session.clock()));
+        if !is_text {
+            return Frame::of(format, &status::report(&groups, session.clock()), []);
         }
         Frame::lines(match only {
             Some(name) if groups.is_empty() => vec![format!("TalosCluster {name} not found.")],
             None if groups.is_empty() => vec![none_found(namespace)],
-            _ => status::lines(&groups, format, output.is_some()),
+            _ => status::lines(&groups, format, wide),
         })
     });
     followed.await

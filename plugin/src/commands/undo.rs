@@ -4,7 +4,7 @@ use clap::Args;
 use clap_complete::ArgValueCompleter;
 use serde::Serialize;
 
-use crate::actions::audit::{self, AuditRecord, GitOpsReport};
+use crate::actions::audit::{self, AuditRecord};
 use crate::actions::undo::select::{self, Chosen};
 use crate::actions::undo::{Done, Options, Scene, patch, upgrade};
 use crate::args::cluster::OfFlag;
@@ -16,9 +16,8 @@ use crate::client::kinds::Named;
 use crate::client::resources::{name_of, no_cluster};
 use crate::client::session::Session;
 use crate::ui::error::Error;
-use crate::ui::format::Output;
+use crate::ui::error::exit;
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::view::undo::Report;
 
 /// Take back an upgrade, a change of extensions, or a patch
@@ -53,19 +52,16 @@ pub struct UndoArgs {
 struct Document<'a> {
     #[serde(flatten)]
     record: AuditRecord,
-    #[serde(flatten)]
-    git: GitOpsReport,
+
     #[serde(flatten)]
     report: &'a Report,
     operations: Vec<&'a str>,
 }
 
 pub async fn run(session: &Session, args: &UndoArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::CHANGES, "undo")?;
     let scenes = Box::pin(scenes(session, args)).await?;
-    session.tell(io);
     let (scene, chosen) = select::choose(session, &scenes, args.change.as_ref())?;
-    if args.change.is_none() && args.write.yes && !session.is_dry() {
+    if args.change.is_none() && session.yes && !session.is_dry() {
         let message = "--yes requires the name of a change, because the newest one can differ from the one that you mean.";
         return Err(Error::usage(message).hint(
             format!("To undo {}:", chosen.title()),
@@ -73,23 +69,27 @@ pub async fn run(session: &Session, args: &UndoArgs, io: &mut Io<'_>) -> Result<
         ));
     }
     let options = Options {
-        yes: args.write.yes,
-        watch: args.follow.watch,
         ignore_checks: args.ignore_checks,
         keep_spec: args.keep_spec,
-        overridden: args.git.override_,
     };
-    // The steps print text, so that the whole undo is one document.
-    let form = io.output.take();
-    io.lines_to_stderr = form.is_some();
-    let done = match chosen {
+    let steps = async |io: &mut Io<'_>| match chosen {
         Chosen::Patch(name) => Box::pin(patch::run(session, scene, name, options, io)).await,
         Chosen::Upgrade(change) => {
             Box::pin(upgrade::run(session, scene, change, options, io)).await
         }
     };
-    io.output = form;
-    let done = done?;
+    let done = io.in_steps(steps).await.map_err(|error| {
+        if args.change.is_some()
+            || session.require_terminal(io).is_ok()
+            || error.exit_code() != exit::USAGE
+        {
+            return error;
+        }
+        error.hint(
+            "That flag requires the name of the change:",
+            chosen.command(scene).words("--yes"),
+        )
+    })?;
     print(session, scene, chosen, &done, io).await?;
     Ok(done.code)
 }
@@ -120,39 +120,25 @@ async fn print(
         Chosen::Patch(name) => ("TalosConfigPatch", name),
         Chosen::Upgrade(_) => ("TalosCluster", name_of(&scene.cluster.metadata)),
     };
-    io.lines_to_stderr = false;
-    match io.output {
-        Some(form @ (Output::Json | Output::Yaml)) => {
-            let mut record = audit::record(session, "undo", kind, name).await;
-            let (written, git) = done.written.clone().unzip();
-            let (request, notice) = written
-                .map(|own| (own.pull_request, own.notice))
-                .unwrap_or_default();
-            record.pull_request = request;
-            record.notice = notice
-                .or(Some(done.notice.clone()))
-                .filter(|text| !text.is_empty());
-            let document = Document {
-                record,
-                git: git.unwrap_or_default(),
-                report: &done.report,
-                operations: done
-                    .operations
-                    .iter()
-                    .map(|o| name_of(&o.metadata))
-                    .collect(),
-            };
-            output::document(io, form, &document)?;
+    if io.is_document() {
+        let mut record = audit::record(session, "undo", kind, name).await;
+        record.notice = Some(done.notice.clone());
+        if let Some(written) = done.written.clone() {
+            (record.pull_request, record.gitops) = (written.pull_request, written.gitops);
+            record.notice = written.notice.or(record.notice);
         }
-        Some(Output::Name) if done.operations.is_empty() => {
-            io.out_lines([format!(
-                "{}.{}/{name}",
-                kind.to_lowercase(),
-                ichor_api::names::GROUP
-            )]);
-        }
-        Some(Output::Name) => done.operations.iter().for_each(|own| output::name(io, own)),
-        Some(Output::Wide) | None => {}
+        record.notice.take_if(|text| text.is_empty());
+        let operations = done.operations.iter();
+        io.document(&Document {
+            record,
+
+            report: &done.report,
+            operations: operations.map(|o| name_of(&o.metadata)).collect(),
+        })?;
+    } else if done.operations.is_empty() {
+        io.name(kind, name);
+    } else {
+        io.names(&done.operations);
     }
     Ok(())
 }

@@ -4,7 +4,9 @@ use clap::{ArgGroup, Args};
 use ichor_upgrade::running;
 
 use crate::actions::upgrade::{change, pins, submit};
-use crate::actions::write::flow::Call;
+use crate::actions::write::Call;
+use crate::actions::write::Targets;
+use crate::actions::write::flow::GatedWrite;
 use crate::args::examples;
 use crate::args::versions::{VersionsArgs, factories, requested, stored, with_targets};
 use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags, on_server};
@@ -15,7 +17,6 @@ use crate::plan::upgrade::preview;
 use crate::plan::write::Action;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::watch::{upgrade, wait};
 
 /// Upgrade Talos and Kubernetes
@@ -44,7 +45,6 @@ pub struct UpgradeArgs {
 
 /// Sets the versions directly, in a pull request or with override.
 pub async fn run(session: &Session, args: &UpgradeArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::CHANGES, "upgrade")?;
     let stored = stored(session, &args.versions).await?;
     let base = (!args.versions.machine.is_empty()).then(|| pins(&stored.spec.talos.pins));
     let cluster = with_targets(session, stored, &args.versions).await?;
@@ -53,7 +53,7 @@ pub async fn run(session: &Session, args: &UpgradeArgs, io: &mut Io<'_>) -> Resu
     let mut changes: Vec<_> = versions.iter().cloned().map(change).collect();
     changes.extend(base.as_ref().map(|_| pins(&cluster.spec.talos.pins)));
     if changes.is_empty() {
-        output::only(io.output, &[], "upgrade without a version")?;
+        io.require_format(&[], "upgrade without a version")?;
         return Box::pin(upgrade::run(session, name, &versions, io)).await;
     }
     let preview = preview(session, &cluster, factories(&args.versions, &session.env)).await?;
@@ -67,20 +67,16 @@ pub async fn run(session: &Session, args: &UpgradeArgs, io: &mut Io<'_>) -> Resu
     for typed in &args.versions.machine {
         only_holds &= running::talos(&find(session, typed).await?).ok() >= args.versions.talos;
     }
-    let dry_run = session.is_dry();
-    let call = Call {
-        versions: &changes,
+    let call = Call::Upgrade(Targets {
+        fields: &changes,
         base: base.as_ref(),
-        silent: args.write.yes,
-        override_asked: args.git.override_,
-        ..Call::new(session, Action::Upgrade, name)
-    };
-    let code = Box::pin(submit(call, Some(&preview), queue || only_holds, io)).await?;
-    if code != exit::DONE || dry_run {
+    });
+    let write = GatedWrite::new(session, call, name);
+    let code = submit(write, Some(&preview), queue || only_holds, io).await?;
+    if code != exit::DONE || session.is_dry() {
         return Ok(code);
     }
-    if args.follow.watch {
-        io.lines_to_stderr = io.output.is_some();
+    if session.watch {
         if base.is_some() {
             let has_pins = |object: &serde_json::Value| changes[0].is_made(object);
             wait::for_sync(session, Action::Upgrade, name, has_pins, io).await?;

@@ -17,7 +17,6 @@ use crate::git::location::Source;
 use crate::plan::write::{Edit, PullRequest};
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::ui::table::Table;
 
 /// Show the Git repository, branch and file that define an object
@@ -54,17 +53,12 @@ pub struct Whereabouts {
 }
 
 pub async fn run(session: &Session, args: &WhereArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::DOCUMENTS, "where")?;
     let found = find(
         session,
         &crate::client::target::declared(session, &args.object).await,
-        io.is_interactive(),
     )
-    .await;
-    session.tell(io);
-    let found = found?;
-    if let Some(form) = io.output {
-        output::document(io, form, &found)?;
+    .await?;
+    if io.document(&found)? {
         return Ok(exit::DONE);
     }
     let mut table = Table::new(["OBJECT", "MANAGER", "REPOSITORY", "BRANCH", "FILE"]);
@@ -91,7 +85,7 @@ pub async fn run(session: &Session, args: &WhereArgs, io: &mut Io<'_>) -> Result
     Ok(exit::DONE)
 }
 
-async fn find(session: &Session, object: &Object, interactive: bool) -> Result<Whereabouts, Error> {
+async fn find(session: &Session, object: &Object) -> Result<Whereabouts, Error> {
     let gathered = of_object(session, object).await?;
     let mut found = Whereabouts {
         object: format!("{}/{}", object.kind, object.name),
@@ -160,7 +154,7 @@ async fn find(session: &Session, object: &Object, interactive: bool) -> Result<W
         why: String::new(),
     };
     let look = async {
-        let checkout = gitops::open(session, interactive, &gathered, &request).await?;
+        let checkout = gitops::open(session, &gathered, &request).await?;
         let (sources, object) = (
             gitops::sources(&gathered, &request),
             gitops::object(&gathered),

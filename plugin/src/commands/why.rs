@@ -5,6 +5,7 @@ use clap_complete::engine::ArgValueCompleter;
 use ichor_diagnosis::advice;
 
 use crate::actions::why;
+use crate::args::cluster::OfFlag;
 use crate::args::complete::complete_why_target;
 use crate::args::examples;
 use crate::args::parse::parse_status_target;
@@ -17,17 +18,21 @@ use crate::watch::wait;
 /// Explain why operations are blocked and suggest fixes
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("why", "why cp-1"))]
+#[command(mut_arg("of", |of| of.conflicts_with("machine")))]
 pub struct WhyArgs {
     /// A TalosCluster, TalosOperation or TalosConfigPatch, or a machine by name, Node or address. Defaults to everything in the namespace
     #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_why_target))]
     pub machine: Option<Named>,
+    #[command(flatten)]
+    pub scope: OfFlag,
     /// Include all namespaces
     #[arg(short = 'A', long, conflicts_with = "machine")]
     pub all_namespaces: bool,
 }
 
 pub async fn run(session: &Session, args: &WhyArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    let explain = async || why::run(session, args.machine.as_ref(), args.all_namespaces, io).await;
+    let subject = args.scope.subject(args.machine.as_ref());
+    let explain = async || why::run(session, subject.as_ref(), args.all_namespaces, io).await;
     wait::retry_briefly(explain).await.map_err(suggest_restore)
 }
 

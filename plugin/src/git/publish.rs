@@ -363,12 +363,14 @@ async fn report_conflict(
     other: &PullRequest,
     proposal: Proposal<'_>,
 ) -> Option<String> {
-    let Work::Set(changes, _) = proposal.work else {
-        return None;
+    let fields = match proposal.work {
+        Work::Set(changes, _) => changes.iter().map(ToString::to_string).collect(),
+        Work::Restore(_) => vec!["spec.patch".to_owned()],
+        Work::Remove => Vec::new(),
     };
-    let field = changes
+    let field = fields
         .iter()
-        .find(|change| lists(other, &format!("{change}`")))?;
+        .find(|field| lists(other, &format!("{field}`")))?;
     let mut warning = format!(
         "Warning: the open pull request {} also sets {field}. Close it if you no longer want its change.",
         other.url

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use ichor_api::conditions::BlockedReason;
 use ichor_api::machine::{BudgetStatus, DrainPodStatus};
 use ichor_api::operation::NodeAction;
@@ -41,8 +41,8 @@ use crate::plan::{Plan, PlanPod, storage};
 use crate::ui::error::{Error, Request, ichor};
 use crate::ui::format::Format;
 
-/// How many machines are planned at a time.
-pub const CONCURRENCY: usize = 8;
+/// How many machines are planned at a time. An API server accepts this many requests on one connection.
+pub const CONCURRENCY: usize = 100;
 /// How long a preview reads the machines' pods. A large cluster must not delay a fix.
 pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(15);
 
@@ -94,7 +94,10 @@ pub async fn plan_in(
     let cluster_name = &machine.spec.cluster_ref.name;
     let reader = session.reader();
     let node = node_of(machine);
-    let (seen, kept) = tokio::join!(
+    let name = name_of(&machine.metadata);
+    let has_peers =
+        machine.is_control_plane() && cluster.as_ref().is_some_and(TalosCluster::is_local);
+    let (seen, kept, cordons, _) = tokio::join!(
         node_pods(session, snapshot, node.as_deref()),
         // Only a removal can lose data.
         kept(
@@ -103,6 +106,8 @@ pub async fn plan_in(
             machine,
             node.as_deref().filter(|_| !reboot)
         ),
+        OptionFuture::from(has_peers.then(|| cordoned(&reader, machines, name))),
+        OptionFuture::from(reboot.then(|| Box::pin(snapshot.read_shared(session, request)))),
     );
     let (mut seen, mut unseen) = seen?;
     seen.is_dead = !reboot && judge::is_dead(machine);
@@ -110,21 +115,17 @@ pub async fn plan_in(
     if judge::is_dead(machine) || machine.consents(names::JOIN_AGAIN) {
         kept.excuse_pools();
     }
-    let name = name_of(&machine.metadata);
     let counted = count(machines, name, Basis::Admission);
-    let mut cordons = None;
-    if machine.is_control_plane() && cluster.as_ref().is_some_and(TalosCluster::is_local) {
-        cordons = Some(match cordoned(&reader, machines, name).await {
-            Err(error) if error.is_forbidden() => {
-                unseen.push(
-                    "cordons on the other control planes: you do not have permission to get Nodes"
-                        .to_owned(),
-                );
-                Vec::new()
-            }
-            other => other?,
-        });
-    }
+    let cordons = match cordons.transpose() {
+        Err(error) if error.is_forbidden() => {
+            unseen.push(
+                "cordons on the other control planes: you do not have permission to get Nodes"
+                    .to_owned(),
+            );
+            Some(Vec::new())
+        }
+        read => read?,
+    };
     let nodes = match action {
         Some(_) => snapshot.nodes(session).await.unwrap_or_default(),
         None => &[],

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::join_all;
 use ichor_api::operation::{NodeAction, NodeOperation, RebootMode, RebootOperation};
 use ichor_api::target::{MachineSelector, MachineTarget, SelectorOperator, SelectorRequirement};
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation, TalosOperationSpec};
@@ -57,19 +58,17 @@ impl Selection<'_> {
         // Any order is safe, and an operation needs fewer permissions than these reads.
         let (mut cluster, mut pods) = (None, Vec::new());
         if let ([first, _, ..], false) = (&found[..], change.named) {
-            cluster = resources::cluster(session, &first.spec.cluster_ref.name)
-                .await
-                .ok();
+            let (reader, params) = (session.reader(), ListParams::default().labels(PRIMARIES));
+            let mut keep = |pod| pods.push(outline(pod));
+            // Without the primaries, only the order differs.
+            let (read, _) = tokio::join!(
+                resources::cluster(session, &first.spec.cluster_ref.name),
+                reader.scan(None, params, &mut keep),
+            );
+            cluster = read.ok();
         }
         let local = cluster.as_ref().filter(|cluster| cluster.is_local());
-        if local.is_some() {
-            // Without the primaries, only the order differs.
-            let params = ListParams::default().labels(PRIMARIES);
-            let _ = session
-                .reader()
-                .scan(None, params, &mut |pod| pods.push(outline(pod)))
-                .await;
-        }
+        pods.retain(|_| local.is_some());
         change.sort(&mut found, cluster.as_ref(), &pods);
         if (change.kind == Kind::Rollback || self.target(&found).machines.is_some())
             && let Some(zones) = zone_positions(session, local, &found).await
@@ -86,8 +85,8 @@ impl Selection<'_> {
         match self {
             Self::Names(names) => {
                 let mut found: Vec<TalosMachine> = Vec::new();
-                for name in names {
-                    let machine = find(session, name).await?;
+                for machine in join_all(names.iter().map(|name| find(session, name))).await {
+                    let machine = machine?;
                     if found
                         .iter()
                         .all(|m| m.metadata.name != machine.metadata.name)

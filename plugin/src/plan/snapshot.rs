@@ -1,6 +1,8 @@
 //! Reads one cluster for its plans, and passes the facts to `ichor_fleet`.
 
+use futures::future::OptionFuture;
 use ichor_api::{TalosCluster, TalosOperation, names};
+use ichor_fleet::storage::is_awaited_by;
 use ichor_fleet::{Facts, Live, Objects, Request};
 use ichor_k8s::reader::FreshMachines;
 use ichor_rollout::Fact;
@@ -12,6 +14,7 @@ use tokio::sync::OnceCell;
 
 use super::judge::Lock;
 use super::storage::{self, Unchecked};
+use crate::client::resources::name_of;
 use crate::client::session::Session;
 use crate::ui::error::Error;
 
@@ -80,6 +83,30 @@ impl Snapshot {
         self.storage
             .get_or_init(|| storage::read(session, cluster))
             .await
+    }
+
+    /// Reads the Nodes and the storage together, before a plan asks for one after the other. A
+    /// request that does not wait for storage must not wait for that read either.
+    pub(super) async fn read_shared(&self, session: &Session, request: Option<&TalosOperation>) {
+        let is_awaited = request.is_none_or(|o| o.is_rollout() || is_awaited_by(o));
+        let cluster = self.cluster.as_ref().filter(|_| is_awaited);
+        let storage = cluster.map(|cluster| self.storage(session, cluster));
+        tokio::join!(self.nodes(session), OptionFuture::from(storage));
+    }
+
+    /// Like [`Self::read`], for the plans of an upgrade to the versions of `cluster`.
+    pub async fn for_upgrade(session: &Session, cluster: &TalosCluster) -> Result<Self, Error> {
+        let (snapshot, nodes, storage) = tokio::join!(
+            Self::read(session, name_of(&cluster.metadata)),
+            super::nodes::read(session, Some(cluster)),
+            storage::read(session, cluster),
+        );
+        Ok(Self {
+            cluster: Some(cluster.clone()),
+            nodes: nodes.into(),
+            storage: storage.into(),
+            ..snapshot?
+        })
     }
 
     /// The facts for `request`. The first call reads the Nodes and the storage.

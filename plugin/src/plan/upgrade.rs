@@ -30,6 +30,7 @@ use serde::Serialize;
 use crate::client::factory::Factories;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
+use crate::plan::snapshot::Snapshot;
 use crate::ui::error::{Error, ichor};
 
 /// How many machines and blockers are listed without `-o wide`.
@@ -419,23 +420,31 @@ pub async fn preview(
     ))
     .await;
     preview.notes.extend(differences);
-    if preview
-        .plan
-        .hops
-        .iter()
-        .any(|hop| hop.component == Component::Kubernetes)
-    {
-        preview.add_foreign_nodes(
-            crate::plan::nodes::read(session, Some(cluster))
-                .await
-                .as_deref(),
-            &machines,
-        );
+    if preview.plan.hops.is_empty() {
+        Box::pin(clients::describe(session, &mut preview, cluster, &machines)).await;
+        return Ok(preview);
     }
-    Box::pin(clients::describe(session, &mut preview, cluster, &machines)).await;
-    if !preview.plan.hops.is_empty() {
-        Box::pin(obstacles::check(session, &mut preview, cluster)).await;
+    let (snapshot, past, ()) = tokio::join!(
+        Box::pin(Snapshot::for_upgrade(session, cluster)),
+        resources::history(session, name),
+        Box::pin(clients::describe(session, &mut preview, cluster, &machines)),
+    );
+    let mut hops = preview.plan.hops.iter();
+    if hops.any(|hop| hop.component == Component::Kubernetes) {
+        let nodes = match &snapshot {
+            Ok(snapshot) => snapshot.nodes(session).await.map(<[_]>::to_vec),
+            Err(_) => super::nodes::read(session, Some(cluster)).await,
+        };
+        preview.add_foreign_nodes(nodes.as_deref(), &machines);
     }
+    Box::pin(obstacles::check(
+        session,
+        &mut preview,
+        cluster,
+        snapshot,
+        past,
+    ))
+    .await;
     Ok(preview)
 }
 

@@ -25,6 +25,11 @@ pub mod exit {
     pub const WAIT: u8 = 4;
     /// Interrupted with Ctrl-C.
     pub const INTERRUPTED: u8 = 130;
+
+    /// [`WAIT`] if `is_blocked`, and otherwise [`DONE`].
+    pub fn wait_if(is_blocked: bool) -> u8 {
+        if is_blocked { WAIT } else { DONE }
+    }
 }
 
 /// Describes an API request in RBAC terms.

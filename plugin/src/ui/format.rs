@@ -51,6 +51,8 @@ pub struct Format {
     pub colour: bool,
     /// The connection flags for suggested commands.
     pub given: Given,
+    /// JSON or YAML, if a watch prints documents.
+    pub document: Option<Output>,
 }
 
 impl Format {
@@ -60,6 +62,7 @@ impl Format {
             clock,
             width: None,
             colour: false,
+            document: None,
             given,
         }
     }

@@ -15,6 +15,7 @@ use ichor_text::{is_unprintable, printable};
 
 use crate::ui::error::Error;
 use crate::ui::format::Output;
+use crate::ui::notes::Notes;
 
 /// The program's environment.
 #[derive(Clone, Debug, Default)]
@@ -85,13 +86,15 @@ pub struct Io<'a> {
     /// Returns the size of the terminal.
     pub size: fn() -> Option<Size>,
     /// The format that `--output` requests.
-    pub output: Option<Output>,
+    pub(super) output: Option<Output>,
     /// Sends `out_lines` to stderr, because stdout is reserved for documents or names.
     pub lines_to_stderr: bool,
     /// Whether a document has been printed, so that the next YAML document needs a separator.
     pub printed_document: bool,
     /// The namespace and connection flags that each suggested command repeats.
     pub here: String,
+    /// Printed before any other text.
+    pub(crate) notes: Notes,
     closed: bool,
     lost: Option<std::io::Error>,
 }
@@ -123,6 +126,7 @@ impl<'a> Io<'a> {
             lines_to_stderr: false,
             printed_document: false,
             here: String::new(),
+            notes: Notes::default(),
             closed: false,
             lost: None,
         }
@@ -159,6 +163,7 @@ impl<'a> Io<'a> {
     /// Writes to stdout. Does nothing once stdout is closed, because the command's work and exit
     /// code must not depend on the reader.
     pub fn out(&mut self, text: &str) {
+        self.print_notes();
         if self.closed {
             return;
         }
@@ -208,6 +213,7 @@ impl<'a> Io<'a> {
 
     /// Writes the content of a file or a patch to stderr, without wrapping it.
     pub fn note_verbatim(&mut self, text: &str) {
+        self.print_notes();
         let text = escape(text.trim_end_matches('\n'), false);
         let _ = writeln!(self.err, "{text}").and_then(|()| self.err.flush());
     }
@@ -239,7 +245,17 @@ impl<'a> Io<'a> {
         error.exit_code()
     }
 
+    /// Prints the pending notes, and returns whether there were any.
+    pub fn print_notes(&mut self) -> bool {
+        let notes = self.notes.take();
+        for note in &notes {
+            self.note(note);
+        }
+        !notes.is_empty()
+    }
+
     fn write_err(&mut self, text: &str) {
+        self.print_notes();
         let text = self.prepare(text, self.err_is_terminal);
         let _ = self.err.write_all(text.as_bytes());
         let _ = self.err.flush();
@@ -261,20 +277,13 @@ impl<'a> Io<'a> {
     }
 
     /// Asks a question whose default answer is no.
-    pub fn confirm(&mut self, question: &str) -> bool {
+    pub(super) fn confirm(&mut self, question: &str) -> bool {
         let answer = self.ask(&format!("{question} [y/N] "));
         answer.is_some_and(|a| matches!(a.to_ascii_lowercase().as_str(), "y" | "yes"))
     }
 
-    /// Fails unless the user answers `question` with yes.
-    pub fn require(&mut self, question: &str) -> Result<(), Error> {
-        self.confirm(question)
-            .then_some(())
-            .ok_or_else(Error::declined)
-    }
-
     /// Prompts on stderr and reads a line. Returns `None` at end of input or on an error.
-    pub fn ask(&mut self, question: &str) -> Option<String> {
+    pub(super) fn ask(&mut self, question: &str) -> Option<String> {
         self.write_err(question);
         let mut line = String::new();
         match self.input.read_line(&mut line) {

@@ -2,11 +2,13 @@
 
 use std::fmt::Write as _;
 
+use ichor_api::names::GROUP;
 use ichor_diagnosis::objects::name_of;
 use ichor_rules::Verdict;
 use ichor_text::is_unprintable;
 use kube::Resource;
 use serde::Serialize;
+use serde_json::{Value, json};
 
 use crate::ui::error::{Error, Kind, exit};
 use crate::ui::format::Output;
@@ -18,6 +20,8 @@ pub const DOCUMENTS: [Output; 2] = [Output::Json, Output::Yaml];
 pub const TABLES: [Output; 3] = [Output::Json, Output::Yaml, Output::Wide];
 /// The formats of a command that changes an object.
 pub const CHANGES: [Output; 3] = [Output::Json, Output::Yaml, Output::Name];
+/// Every format.
+pub const ALL: [Output; 4] = [Output::Json, Output::Yaml, Output::Name, Output::Wide];
 
 /// A result could not be serialized.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,7 +35,7 @@ impl From<Unserializable> for Error {
 }
 
 /// Prints `value` as one JSON or YAML document.
-pub fn document<T: Serialize>(io: &mut Io<'_>, output: Output, value: &T) -> Result<(), Error> {
+fn document<T: Serialize>(io: &mut Io<'_>, output: Output, value: &T) -> Result<(), Error> {
     print_serialized(io, output, &serialize(output, value)?);
     Ok(())
 }
@@ -64,7 +68,7 @@ pub fn blocked(io: &mut Io<'_>, error: &Error) {
         rule: error.rule(),
         message: error.text(&io.here),
     };
-    if let Some(form) = io.output.filter(|form| DOCUMENTS.contains(form))
+    if let Some(form) = io.document_format()
         && let Ok(text) = serialize(form, &result)
     {
         print_serialized(io, form, &text);
@@ -106,33 +110,129 @@ pub(crate) fn print_serialized(io: &mut Io<'_>, output: Output, text: &str) {
     }
 }
 
-/// Prints the name of `object` as `kubectl get -o name` does.
-pub fn name<K: Resource<DynamicType = ()>>(io: &mut Io<'_>, object: &K) {
-    let (kind, group) = (K::kind(&()).to_lowercase(), K::group(&()));
-    io.out(&format!("{kind}.{group}/{}\n", name_of(object.meta())));
-}
+impl Io<'_> {
+    /// Reserves stdout for documents, and also for names if the command `writes`.
+    pub fn select_format(&mut self, output: Option<Output>, writes: bool) {
+        self.output = output;
+        self.lines_to_stderr =
+            self.document_format().is_some() || (writes && output == Some(Output::Name));
+    }
 
-/// Rejects a format that `command` does not support.
-pub fn only(output: Option<Output>, allowed: &[Output], command: &str) -> Result<(), Error> {
-    let Some(output) = output.filter(|output| !allowed.contains(output)) else {
-        return Ok(());
-    };
-    let formats: Vec<_> = allowed.iter().map(|form| form.as_str()).collect();
-    Err(Error::usage(if formats.is_empty() {
-        format!("{command:?} does not support --output")
-    } else {
-        format!(
-            "{command:?} does not support --output {}; allowed formats: {}",
-            output.as_str(),
-            formats.join(", ")
+    /// Rejects a format that `command` does not support.
+    pub fn require_format(&self, allowed: &[Output], command: &str) -> Result<(), Error> {
+        let Some(output) = self.output.filter(|output| !allowed.contains(output)) else {
+            return Ok(());
+        };
+        let formats: Vec<_> = allowed.iter().map(|form| form.as_str()).collect();
+        Err(Error::usage(if formats.is_empty() {
+            format!("{command:?} does not support --output")
+        } else {
+            format!(
+                "{command:?} does not support --output {}; allowed formats: {}",
+                output.as_str(),
+                formats.join(", ")
+            )
+        }))
+    }
+
+    /// Runs the `steps` of a command with text output, so that the command prints only one result.
+    pub async fn in_steps<T>(&mut self, steps: impl AsyncFnOnce(&mut Self) -> T) -> T {
+        let output = self.output.take();
+        let result = steps(self).await;
+        self.output = output;
+        result
+    }
+
+    /// Whether stdout gets JSON or YAML.
+    pub fn is_document(&self) -> bool {
+        self.document_format().is_some()
+    }
+
+    /// Whether stdout gets JSON, which has no stream of documents.
+    pub fn is_json(&self) -> bool {
+        self.output == Some(Output::Json)
+    }
+
+    /// Prints `objects` as a List for `-o json`, and returns whether that is the format.
+    pub fn json_list(&mut self, objects: &[Value]) -> Result<bool, Error> {
+        let list = || json!({"apiVersion": "v1", "kind": "List", "items": objects});
+        Ok(self.is_json() && self.document(&list())?)
+    }
+
+    /// Prints `manifest` as YAML, unless JSON is requested.
+    pub fn manifest(&mut self, manifest: &impl Serialize) -> Result<(), Error> {
+        document(
+            self,
+            self.document_format().unwrap_or(Output::Yaml),
+            manifest,
         )
-    }))
+    }
+
+    /// Whether `-o wide` requests more columns.
+    pub fn is_wide(&self) -> bool {
+        self.output == Some(Output::Wide)
+    }
+
+    /// Whether a person reads stdout, and not a program that expects documents or names.
+    pub fn is_text(&self) -> bool {
+        self.output.is_none() || self.is_wide()
+    }
+
+    /// Prints `value` if the format is JSON or YAML, and returns whether that is so.
+    pub fn document(&mut self, value: &impl Serialize) -> Result<bool, Error> {
+        let form = self.document_format();
+        form.map_or(Ok(false), |form| document(self, form, value).map(|()| true))
+    }
+
+    /// Prints `value` as a document, or else `lines`.
+    pub fn show(&mut self, value: &impl Serialize, lines: Vec<String>) -> Result<(), Error> {
+        if !self.document(value)? {
+            self.out_lines(lines);
+        }
+        Ok(())
+    }
+
+    /// Prints the names of `objects` for `-o name`, and returns whether that is the format.
+    pub fn names<'o, K: Resource<DynamicType = ()> + 'o>(
+        &mut self,
+        objects: impl IntoIterator<Item = &'o K>,
+    ) -> bool {
+        objects.into_iter().for_each(|object| {
+            self.name(&K::kind(&()), name_of(object.meta()));
+        });
+        self.output == Some(Output::Name)
+    }
+
+    /// Like [`Self::names`], for the object of Ichor with this `kind` and `name`.
+    pub fn name(&mut self, kind: &str, name: &str) -> bool {
+        self.reference(&format!("{}.{GROUP}/{name}", kind.to_lowercase()))
+    }
+
+    /// Like [`Self::names`], for a `reference` in the form `KIND.GROUP/NAME`.
+    pub fn reference(&mut self, reference: &str) -> bool {
+        let is_requested = self.output == Some(Output::Name);
+        if is_requested {
+            self.out(&format!("{reference}\n"));
+        }
+        is_requested
+    }
+
+    /// Prints what `report` returns as a document, or else the names of `objects`. Only a document
+    /// awaits `report`, because an audit record costs a request. Returns false for text.
+    pub async fn result<'o, K: Resource<DynamicType = ()> + 'o>(
+        &mut self,
+        report: impl Future<Output = impl Serialize>,
+        objects: impl IntoIterator<Item = &'o K>,
+    ) -> Result<bool, Error> {
+        match self.document_format() {
+            Some(_) => self.document(&report.await),
+            None => Ok(self.names(objects)),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
-
     use super::*;
 
     #[test]

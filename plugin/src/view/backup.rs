@@ -1,10 +1,8 @@
 //! Renders the state of a cluster's backups.
 
+use ichor_api::TalosCluster;
 use ichor_api::backup::BackupRecord;
-use ichor_api::operation::OperationPhase;
-use ichor_api::{TalosCluster, TalosOperation};
 use ichor_diagnosis::age::Clock;
-use ichor_text::printable;
 
 use crate::ui::table::Table;
 
@@ -57,48 +55,5 @@ pub fn size(bytes: i64) -> String {
     match bytes.unsigned_abs().div_ceil(1024) {
         kibibytes @ ..10_240 => format!("{kibibytes}Ki"),
         kibibytes => format!("{}Mi", kibibytes.div_ceil(1024)),
-    }
-}
-
-/// The state of an `etcdSnapshot` operation.
-pub fn progress(operation: &TalosOperation) -> String {
-    let state = match operation.phase() {
-        OperationPhase::Pending | OperationPhase::Paused => "queued",
-        OperationPhase::Running | OperationPhase::Unknown => "in progress",
-        OperationPhase::Complete => "done",
-        OperationPhase::Failed => "FAILED",
-        OperationPhase::Canceled => "canceled",
-    };
-    let message = operation
-        .status
-        .as_ref()
-        .map_or("waiting for the agent", |status| &status.message);
-    let separator = if message.is_empty() { "" } else { ": " };
-    printable(&format!(
-        "{}: backup {state}{separator}{message}",
-        operation.spec.cluster_ref.name
-    ))
-    .into_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn progress_has_a_detail_only_if_the_agent_reported_one() {
-        for (message, expected) in [
-            ("", "demo: backup queued"),
-            ("retrying", "demo: backup queued: retrying"),
-        ] {
-            let operation = json!({
-                "metadata": {}, "spec": {"clusterRef": {"name": "demo"}, "etcdSnapshot": {}},
-                "status": {"phase": "Pending", "message": message},
-            });
-            let operation = serde_json::from_value(operation).unwrap();
-            assert_eq!(progress(&operation), expected);
-        }
     }
 }

@@ -231,7 +231,7 @@ pub fn volume_lines(volumes: &[Assessment], wide: bool) -> Vec<String> {
 
 impl RolloutPlan {
     /// One row for each machine. `wide` adds its rules and pods.
-    pub fn lines(&self, format: &Format, wide: bool) -> Vec<String> {
+    pub fn answer(&self, format: &Format, wide: bool) -> Vec<String> {
         let (colour, answer_word) = match self.verdict {
             Verdict::Proceed => (AnsiColor::Green, "Yes"),
             Verdict::Wait => (AnsiColor::Yellow, "Not yet"),
@@ -285,7 +285,7 @@ impl RolloutPlan {
                 .iter()
                 .map(|what| format!("Not checked: {what}")),
         ));
-        lines.extend(self.next.clone().lines());
+
         lines
     }
 }

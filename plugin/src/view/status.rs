@@ -31,7 +31,7 @@ use crate::ui::table::Table;
 use crate::view::backup::size;
 use crate::view::rollout;
 
-pub use self::report::{name_lines, report};
+pub use self::report::report;
 
 /// The maximum number of issues to show for each cluster.
 const MATTERS: usize = 10;

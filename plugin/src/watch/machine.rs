@@ -9,9 +9,7 @@ use crate::client::removed::{self, leftover};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit, ichor};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::view::removal;
 use crate::watch::store::{self, Select};
 use crate::watch::{Frame, Watch, wait};
@@ -21,13 +19,12 @@ pub async fn report_removed(
     session: &Session,
     name: &str,
     message: String,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
-    let Some(form @ (Output::Json | Output::Yaml)) = output else {
+    if session.format(io).document.is_none() {
         io.out_lines([message]);
         return Ok(());
-    };
+    }
     let clusters = resources::clusters(session, Some(&session.namespace), None)
         .await
         .unwrap_or_default();
@@ -40,13 +37,12 @@ pub async fn report_removed(
         "outcome": last.map(removed::Removal::outcome),
         "message": message,
     });
-    output::document(io, form, &report)
+    io.document(&report).map(drop)
 }
 
 pub async fn watch_machine(
     session: &Session,
     machine: &TalosMachine,
-    output: Option<Output>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let name = name_of(&machine.metadata).to_owned();
@@ -62,13 +58,11 @@ pub async fn watch_machine(
             last.clone_from(latest);
         }
         let group = store.objects.group(&last);
-        match output {
-            _ if found.is_none() => Frame::lines([]).ending(exit::DONE),
-            Some(form @ (Output::Json | Output::Yaml)) => {
-                Frame::document(form, &removal::report(&last, &group, format))
-            }
-            _ => Frame::lines(removal::lines(&last, &group, format)),
+        if found.is_none() {
+            return Frame::lines([]).ending(exit::DONE);
         }
+        let report = removal::report(&last, &group, format);
+        Frame::of(format, &report, removal::lines(&last, &group, format))
     });
     let followed = followed.await;
     if followed.as_ref().is_err_and(Error::is_interrupted) && last.is_being_deleted() {
@@ -86,7 +80,7 @@ pub async fn watch_machine(
     }
     if last.consents(names::CANCEL_REMOVAL) && !last.is_past_return() {
         let message = format!("The removal of {name} was canceled. The machine was not wiped.");
-        report_removed(session, &name, message, output, io).await?;
+        report_removed(session, &name, message, io).await?;
         return Ok(exit::ERROR);
     }
     let session = &wait::through_outages(session);
@@ -94,7 +88,7 @@ pub async fn watch_machine(
         .await
         .unwrap_or_default();
     let message = ending(&name, &last, cluster.first(), &session.given);
-    report_removed(session, &name, message, output, io).await?;
+    report_removed(session, &name, message, io).await?;
     Ok(exit::DONE)
 }
 

@@ -49,7 +49,7 @@ pub async fn watch(
         .optional::<TalosCluster>(Select::Name(cluster))
         .optional::<TalosMachine>(Select::Cluster(cluster));
     // The first lines need no API server, which the operation may stop.
-    if io.document_format().is_none() {
+    if !io.is_document() {
         (watch.store.objects.operations, watch.unlisted) = (vec![operation.clone()], 0);
     }
     let followed = watch.follow(io, |store, format| {
@@ -72,16 +72,17 @@ pub fn exit_code(operation: &TalosOperation) -> Option<u8> {
     }
 }
 
-/// Watches the operation until it ends, pauses or is deleted.
+/// Keeps `latest` current until the operation ends, pauses or is deleted.
 pub(crate) async fn follow(
     session: &Session,
-    latest: TalosOperation,
+    latest: &mut TalosOperation,
     quorum_advice: Option<&str>,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let name = name_of(&latest.metadata).to_owned();
     let mut display = Display::default();
-    let followed = watch(session, &latest, io, |current, group, format| {
+    let followed = watch(session, &latest.clone(), io, |current, group, format| {
+        latest.clone_from(current);
         Frame::lines(lines(&mut display, current, group, quorum_advice, format))
             .explaining(Topic::of(current))
             .ending(exit_code(current))
@@ -91,7 +92,7 @@ pub(crate) async fn follow(
         io.hint(
             format!(
                 "\nStopped watching. The {} was not canceled. To cancel:",
-                action(&latest)
+                action(latest)
             ),
             ichor("cancel", &name),
         );

@@ -29,22 +29,14 @@ use crate::watch::{Frame, Watch, upgrade, wait};
 /// How long a status may still describe the time before the command.
 const REACTION: Duration = Duration::from_secs(30);
 
-/// Whether a command follows its work. Its result for scripts must then stay alone on stdout.
-fn follows(session: &Session, asked: bool, io: &mut Io<'_>) -> bool {
-    let follows = asked && !session.is_dry();
-    io.lines_to_stderr |= follows && io.output.is_some();
-    follows
-}
-
-/// If the user `asked`, follows the unfinished changes of a cluster, or the patches that one `machine` lacks.
+/// With `--watch`, follows the unfinished changes of a cluster, or the patches that one `machine` lacks.
 pub async fn cluster(
     session: &Session,
     name: &str,
     machine: Option<&TalosMachine>,
-    asked: bool,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    if !follows(session, asked, io) {
+    if !session.follows() {
         return Ok(exit::DONE);
     }
     let reader = &wait::through_outages(session);
@@ -59,7 +51,7 @@ pub async fn cluster(
         while code == exit::DONE
             && let Some(rollout) = rollouts.pop()
         {
-            code = Box::pin(operation(session, name_of(&rollout.metadata), true, io)).await?;
+            code = Box::pin(operation(session, name_of(&rollout.metadata), io)).await?;
         }
         if code == exit::DONE && group.cluster.is_some_and(TalosCluster::manages_versions) {
             code = Box::pin(upgrade::run(session, name, &[], io)).await?;
@@ -72,20 +64,19 @@ pub async fn cluster(
     let lacking = lacking
         .filter(|_| code == exit::DONE)
         .map(|c| &*c.record.name);
-    Ok(code.max(patches(session, name, lacking, true, io).await?))
+    Ok(code.max(patches(session, name, lacking, io).await?))
 }
 
-/// If the user `asked`, follows each patch until one needs action.
+/// With `--watch`, follows each patch until one needs action.
 pub async fn patches(
     session: &Session,
     cluster: &str,
     names: impl IntoIterator<Item = &str>,
-    asked: bool,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let mut code = exit::DONE;
     for name in names {
-        if code == exit::DONE && follows(session, asked, io) {
+        if code == exit::DONE && session.follows() {
             code = Box::pin(patch(session, cluster, name, io)).await?;
         }
     }
@@ -110,21 +101,22 @@ fn awaits_manual_reboot(name: &str, group: &Group<'_>) -> bool {
     waits && settings.is_none_or(|s| s.reboots != Reboots::Automatic)
 }
 
-/// If the user `asked`, follows an operation whose status may still show the pause that the command has ended.
-pub async fn operation(
-    session: &Session,
-    name: &str,
-    asked: bool,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    if !follows(session, asked, io) {
+/// With `--watch`, follows an operation whose status may still show the pause that the command has ended.
+pub async fn operation(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
+    if !session.follows() {
         return Ok(exit::DONE);
     }
     let reader = &wait::through_outages(session);
     let read = || resources::operation(reader, name);
     let has_reacted = async || Ok((read().await?.phase() != OperationPhase::Paused).then_some(()));
     wait::until(Duration::from_millis(500), REACTION * 2, has_reacted).await?;
-    Box::pin(super::operation::follow(session, read().await?, None, io)).await
+    Box::pin(super::operation::follow(
+        session,
+        &mut read().await?,
+        None,
+        io,
+    ))
+    .await
 }
 
 async fn patch(session: &Session, cluster: &str, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {

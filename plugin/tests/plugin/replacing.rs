@@ -36,3 +36,17 @@ fn the_plan_of_a_replacement_counts_the_new_machine_and_writes_nothing() {
     steps(4, "cp-3 --with cp-new");
     assert!(cluster.writes().is_empty());
 }
+
+#[test]
+fn the_verb_approve_is_checked_before_the_replacement_has_booted() {
+    let cluster = Cluster::start();
+    cluster.patch_spec(
+        "tcl/demo",
+        json!({"talos": {"configSecretRef": {"name": "join"}}}),
+    );
+    cluster.patch_status("talosmachines/cp-new", json!({"maintenance": null}));
+    cluster.deny("approve");
+    let ran = cluster.exits(3, "replace cp-3 --with cp-new --yes");
+    assert!(ran.err.contains("cannot approve"), "{ran:?}");
+    assert!(cluster.writes().is_empty());
+}

@@ -291,3 +291,14 @@ fn an_older_plugin_warns_once_about_a_newer_agent() {
         }
     }
 }
+
+#[test]
+fn the_plan_of_a_selection_lists_its_machines_even_if_only_one_matches() {
+    let cluster = Cluster::start();
+    cluster.patch(
+        "talosmachines/w-1",
+        json!({"metadata": {"labels": {"rack": "only"}}}),
+    );
+    let plan = cluster.json(0, "plan reboot -l rack=only");
+    assert_eq!(plan["machines"][0]["machine"], "w-1");
+}

@@ -79,3 +79,48 @@ fn a_namespace_without_a_cluster_gets_no_all_clear() {
         }
     });
 }
+
+#[test]
+fn a_missing_name_keeps_its_kind_in_the_error() {
+    super::steps::with_workers(async |world| {
+        for command in ["status", "why", "cancel", "resume"] {
+            for (name, missing) in [
+                ("tcl/worker-1", "TalosCluster worker-1"),
+                ("top/demo", "TalosOperation demo"),
+                ("tm/demo", "TalosMachine demo"),
+            ] {
+                let output = world
+                    .run_command(&format!("kubectl ichor {command} {name}"))
+                    .await;
+                assert_eq!(output.code, 1, "{command} {name}");
+                super::steps::assert_mentions(&output.stderr, &[&format!("{missing} not found")]);
+            }
+        }
+    });
+}
+
+#[test]
+fn the_flag_of_limits_a_command_to_one_cluster() {
+    super::steps::with_workers(async |world| {
+        world.types("kubectl ichor reboot --role worker").await;
+        for command in ["pause", "cancel", "status", "why", "history"] {
+            let output = world
+                .run_command(&format!("kubectl ichor {command} --of other"))
+                .await;
+            assert_eq!(output.code, 1, "{command}");
+        }
+        world.types("kubectl ichor pause --of demo").await;
+        crate::clock::minutes(10).await;
+        let history = world.types("kubectl ichor history --of demo").await;
+        super::steps::assert_mentions(&history, &["Paused"]);
+        assert_eq!(
+            world
+                .run_command("kubectl ichor resume --of other")
+                .await
+                .code,
+            1
+        );
+        world.types("kubectl ichor resume --of demo -w").await;
+        assert_eq!(world.calls("Reboot"), ["worker-1", "worker-2"]);
+    });
+}

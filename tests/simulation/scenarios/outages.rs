@@ -99,6 +99,7 @@ fn joins_and_removals() {
 #[test]
 fn operations() {
     with_workers(async |world| {
+        survives(world, "backup create -w", "backup done").await;
         survives(world, "reboot --role worker -w", "reboot done").await;
         survives(world, "upgrade --talos v1.14.2 -w", "upgrade done").await;
         survives(world, "rollback worker-1 -w", "rollback done").await;

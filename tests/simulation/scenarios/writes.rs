@@ -187,11 +187,23 @@ fn start_and_resume_follow_the_work_that_they_release() {
 #[test]
 fn an_approval_is_followed_only_with_a_confirmed_fingerprint() {
     with_workers(async |world| {
-        world.declare("cp-4", false);
-        clock::seconds(10).await;
-        let unconfirmed = world.run_unconfirmed(&["approve", "cp-4", "-w"]);
-        let ended = tokio::time::timeout(std::time::Duration::from_mins(5), unconfirmed).await;
-        assert_eq!(ended.unwrap().code, 4);
-        follows(world, "approve cp-4", 0, &["cp-4 has joined"]).await;
+        // An approved control plane would block other work until it joins.
+        for (name, code, is_approved) in [("cp-4", 2, false), ("worker-4", 4, true)] {
+            world.declare(name, false);
+            clock::seconds(10).await;
+            let arguments = ["approve", name, "-w"];
+            let limit = std::time::Duration::from_mins(5);
+            let ended = tokio::time::timeout(limit, world.run_unconfirmed(&arguments)).await;
+            assert_eq!(ended.unwrap().code, code);
+            let machine = world.object(crate::api::resources::MACHINE, name).unwrap();
+            assert_eq!(machine["spec"]["approved"] == true, is_approved);
+            follows(
+                world,
+                &format!("approve {name}"),
+                0,
+                &[&format!("{name} has joined")],
+            )
+            .await;
+        }
     });
 }

@@ -191,10 +191,6 @@ impl World {
         );
         [io.in_is_terminal, io.out_is_terminal, io.err_is_terminal] = [answer.is_some(); 3];
         io.size = size.unwrap_or(io.size);
-        // The program sets this before `dispatch`.
-        io.lines_to_stderr = arguments
-            .windows(2)
-            .any(|pair| matches!(pair, ["-o", "json" | "yaml"]));
         // No scenario may reach an Image Factory.
         let env = Env {
             vars: [("ICHOR_FACTORY".to_owned(), "none".to_owned())].into(),

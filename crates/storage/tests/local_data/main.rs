@@ -394,7 +394,9 @@ fn volumes_are_listed_with_one_call_per_hundred() {
         (seen.kept.len(), seen.unseen.len(), seen.others.len()),
         (0, 0, 2500)
     );
-    assert_eq!(calls, [&[list; 25], &groups[..], &[nodes]].concat());
+    // The discovery runs beside the first page.
+    let expected = [&[list], &groups[..], &[list; 24], &[nodes]];
+    assert_eq!(calls, expected.concat());
 }
 
 /// A Rook pod of `app` on `node`, with the Ready condition `status`.

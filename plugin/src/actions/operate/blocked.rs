@@ -40,13 +40,15 @@ fn cannot_start(operation: &TalosOperation) -> bool {
 }
 
 impl Operate<'_> {
-    /// Fails if the plan of the first machine does not allow the operation to start.
+    /// Fails if the plan of the first machine does not allow the operation to start. With
+    /// `--watch`, a blocked operation stays queued.
     pub(super) async fn check_plan(&self) -> Result<(), Error> {
         let Some(machine) = self
             .machines
             .iter()
             .find(|m| ichor_rules::membership::is_member(m))
             .or(self.machines.first())
+            .filter(|_| !self.session.watch)
         else {
             return Ok(());
         };

@@ -1,23 +1,23 @@
 //! Lists the machines of a reboot or shutdown before it starts, for the prompt and for `--dry-run`.
 
-use ichor_api::TalosOperation;
 use ichor_api::operation::NodeAction;
-use ichor_text::{count, printable};
+use ichor_text::count;
 
 use super::{Operate, is_power_cycle, verb};
 use crate::client::resources::{self, name_of};
+use crate::plan::disruption::Disruption;
 use crate::plan::{gather, rollout, storage};
+use crate::ui::consent::Consent;
 use crate::ui::error::{Error, exit};
-use crate::ui::format::{Output, escaped};
+use crate::ui::format::escaped;
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::ui::table::Table;
 use crate::view::{render, status};
 
 impl Operate<'_> {
     /// Asks on a terminal. A script gets only the notes about its rollout.
     pub(super) async fn confirm(&self, io: &mut Io<'_>) -> Result<(), Error> {
-        if self.args.yes || !io.is_interactive() {
+        if !self.session.asks(io) {
             for note in [self.notes().await, self.risks().await].concat() {
                 io.note(&note);
             }
@@ -34,28 +34,30 @@ impl Operate<'_> {
             _ => "Reboot",
         };
         // A long list scrolls out of view, so the question repeats the context.
-        io.require(&format!("{action} {}?", self.scope()))
+        let question = format!("{action} {}?", self.scope());
+        self.session.obtain(Consent::Optional(&question), io)
     }
 
     /// Makes the same checks as the command, and stores nothing.
-    pub(super) async fn dry_run(
-        &self,
-        existing: Option<TalosOperation>,
-        io: &mut Io<'_>,
-    ) -> Result<u8, Error> {
-        io.out_lines(self.preview().await);
+    pub(super) async fn dry_run(&self, io: &mut Io<'_>) -> Result<u8, Error> {
+        let plan = Disruption::plan(self.session, self.selection, &self.machines, &self.request);
+        let (existing, plan, checked) =
+            tokio::join!(self.existing(), Box::pin(plan), Box::pin(self.check_plan()));
+        let existing = existing?;
+        // Creating an operation needs fewer permissions than a plan.
+        io.out_lines(match plan {
+            Ok(plan) => plan.answer(&self.session.format(io)),
+            Err(error) => [
+                self.preview().await,
+                render::warnings(&verb(self.action), Err(&error)),
+            ]
+            .concat(),
+        });
         if let Some(operation) = existing {
             self.print_result(&operation, false, io).await?;
             return Ok(exit::DONE);
         }
-        if !self.args.watch {
-            Box::pin(self.check_plan()).await?;
-        }
-        if self.args.watch || self.args.queue {
-            io.out_lines(self.warnings().await);
-        } else {
-            io.out_lines(self.risks().await);
-        }
+        checked?;
         self.create().await?;
         let dry = self.session.dry_run.suffix();
         let notice = format!(
@@ -63,16 +65,9 @@ impl Operate<'_> {
             verb(self.action),
             self.scope()
         );
-        match io.output {
-            Some(form @ (Output::Json | Output::Yaml)) => {
-                output::document(io, form, &self.report(None, true, Some(notice)).await)?;
-            }
-            Some(Output::Name) => {
-                for machine in &self.machines {
-                    output::name(io, machine);
-                }
-            }
-            Some(Output::Wide) | None => io.out_lines([notice]),
+        let report = self.report(None, true, Some(notice.clone()));
+        if !io.result(report, &self.machines).await? {
+            io.out_lines([notice]);
         }
         Ok(exit::DONE)
     }
@@ -82,12 +77,8 @@ impl Operate<'_> {
             Some(node) => node.machine_ref.name.clone(),
             None => count(self.machines.len(), "machine"),
         };
-        let (cluster, session) = (&self.request.spec.cluster_ref.name, self.session);
-        printable(&format!(
-            "{machines} in TalosCluster {}/{cluster} ({})",
-            session.namespace, session.place
-        ))
-        .into_owned()
+        let cluster = self.session.locate(&self.request.spec.cluster_ref.name);
+        format!("{machines} in {cluster}")
     }
 
     async fn preview(&self) -> Vec<String> {

@@ -3,39 +3,24 @@
 use ichor_api::operation::{NodeAction, NodeOperation};
 use ichor_api::{TalosMachine, TalosOperationSpec};
 
-use super::{RemovalRequest, Remove, require_confirmation};
+use super::{RemovalRequest, Remove};
 use crate::actions::submit::Submission;
 use crate::actions::update::replaced;
 use crate::client::access;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::client::target::find;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
-use crate::ui::output;
 
 /// Wipes a machine and leaves its TalosMachine unapproved. Repeating the command resumes a reset.
 pub async fn run(session: &Session, args: &RemovalRequest, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::CHANGES, "reset")?;
-    require_confirmation(args.yes || session.is_dry(), &args.machines[0], io)?;
-    // Without a prompt, do not accept a Node name, because names are reused.
-    let machine = if args.yes {
-        resources::machine(session, &args.machines[0]).await?
-    } else {
-        find(session, &args.machines[0]).await?
-    };
-    let mut remove = Remove {
-        session,
-        args,
-        name: name_of(&machine.metadata).to_owned(),
-        accepted: args.accept_data_loss.clone(),
-        overridden: false,
-    };
+    session.require_terminal(io)?;
+    let machine = super::named(session, &args.machines[0]).await?;
+    let mut remove = Remove::new(session, args, &machine);
     if machine.is_being_deleted() && machine.reset().is_some() {
         return Box::pin(remove.go_on(machine, io)).await;
     }
     require_member(&machine)?;
-    io.lines_to_stderr = io.output.is_some();
     Box::pin(request(remove, machine, io)).await
 }
 
@@ -57,7 +42,7 @@ async fn request(
     machine: TalosMachine,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    let (session, args, name) = (remove.session, remove.args, remove.name.clone());
+    let (session, name) = (remove.session, remove.name.clone());
     let mut node = NodeOperation::new(&name, NodeAction::Reset, None);
     node.machine_ref.uid.clone_from(&machine.metadata.uid);
     let submission = Submission {
@@ -68,7 +53,6 @@ async fn request(
             ..TalosOperationSpec::default()
         },
         machines: std::slice::from_ref(&machine),
-        watch: args.watch,
     };
     if let Some(existing) = submission.existing().await? {
         return Box::pin(submission.attach(existing, io)).await;

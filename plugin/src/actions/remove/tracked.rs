@@ -6,8 +6,10 @@ use ichor_api::machine::MachineRole;
 
 use super::{Afterward, Remove};
 use crate::actions::update::replaced;
+use crate::actions::write::Call;
 use crate::actions::write::failure;
-use crate::actions::write::flow::{Call, Failed, Finished, Run, Written};
+use crate::actions::write::flow::GatedWrite;
+use crate::actions::write::flow::{Failed, Finished, Run, Written};
 use crate::plan::judge::is_unadopted;
 use crate::plan::write::{Action, Edit, WritePlan};
 use crate::ui::error::{Error, exit};
@@ -17,13 +19,8 @@ use crate::ui::io::Io;
 const ACTION: Action = Action::DeleteMachine;
 
 impl Remove<'_> {
-    fn call(&self, overridden: bool, io: &Io<'_>) -> Call<'_> {
-        Call {
-            override_asked: overridden,
-            silent: self.args.yes,
-            interactive: io.is_interactive(),
-            ..Call::new(self.session, ACTION, &self.name)
-        }
+    pub(super) fn gated(&self) -> GatedWrite<'_> {
+        GatedWrite::new(self.session, Call::DeleteMachine, &self.name)
     }
 
     /// Carries out the write plan. `confirmed` means that the user has already confirmed this
@@ -31,20 +28,17 @@ impl Remove<'_> {
     pub(super) async fn decided(
         &self,
         machine: TalosMachine,
-        overridden: bool,
+        gated: GatedWrite<'_>,
         confirmed: bool,
         io: &mut Io<'_>,
     ) -> Result<u8, Error> {
-        let call = self.call(overridden, io);
-        let begun = Box::pin(Run::begin(&call)).await;
-        self.session.tell(io);
-        let mut run = begun.map_err(|failed| failed.error)?;
+        let mut run = Run::begin(&gated).await?;
         let uid = run.gathered.object["metadata"]["uid"].as_str();
         if uid != machine.metadata.uid.as_deref() {
             return Err(replaced("TalosMachine", &self.name));
         }
         let plan = Box::pin(run.plan()).await;
-        if !matches!(plan, WritePlan::Direct) || io.document_format().is_some() {
+        if !matches!(plan, WritePlan::Direct) || io.is_document() {
             run.identify().await;
         }
         let role = match machine.spec.role {
@@ -74,7 +68,7 @@ impl Remove<'_> {
             }
             WritePlan::Refused { message, .. } => {
                 let refused = Err(run.refused(message));
-                Box::pin(self.ended(machine, refused, false, io)).await
+                Box::pin(self.ended(machine, gated, refused, false, io)).await
             }
             WritePlan::PullRequest(request) => {
                 let what = match request.edit {
@@ -88,15 +82,11 @@ impl Remove<'_> {
                 };
                 self.confirm(io, &what, &self.name)?;
                 let proposed = Box::pin(run.through_git(&request)).await;
-                Box::pin(self.ended(machine, proposed, true, io)).await
+                Box::pin(self.ended(machine, gated, proposed, true, io)).await
             }
             WritePlan::Override { then, .. } => {
                 run.check_permissions().await?;
-                let warning = run.imminent_revert().filter(|_| io.output.is_none());
-                if let Some(warning) = &warning {
-                    io.note(warning);
-                }
-                if !confirmed || warning.is_some() {
+                if run.warn_of_imminent_revert(io) || !confirmed {
                     self.confirm(
                         io,
                         &format!("{what} {fate} immediately, without waiting for a review in Git."),
@@ -112,11 +102,8 @@ impl Remove<'_> {
                     }
                 };
                 let mut interrupt = std::pin::pin!(interrupt::pressed());
-                let mut done = Box::pin(run.over(&then, interrupt.as_mut(), deleting)).await;
-                if let (Some(_), Ok(finished)) = (warning, &mut done) {
-                    finished.omit_warning(self.session);
-                }
-                Box::pin(self.ended(machine, done, true, io)).await
+                let done = Box::pin(run.over(&then, interrupt.as_mut(), deleting)).await;
+                Box::pin(self.ended(machine, gated, done, true, io)).await
             }
         }
     }
@@ -129,18 +116,15 @@ impl Remove<'_> {
         io: &mut Io<'_>,
     ) -> Result<u8, Error> {
         let machine = self.mark_and_delete(machine, io).await?;
-        if io.document_format().is_some() {
+        if io.is_document() {
             let finished = Ok(run.written(Written::Direct));
-            self.call(false, io).show(&finished, io)?;
+            self.gated().show(&finished, io)?;
         } else if self.session.is_dry() {
             self.done(io, "would be removed");
         } else if self.args.queue {
             self.done(io, "is queued for removal");
         } else {
             self.done(io, "is being removed");
-        }
-        if self.session.is_dry() {
-            return Ok(exit::DONE);
         }
         self.follow(&machine, io).await
     }
@@ -149,18 +133,17 @@ impl Remove<'_> {
     async fn ended(
         &self,
         machine: TalosMachine,
+        mut gated: GatedWrite<'_>,
         ended: Result<Finished, Box<Failed>>,
         confirmed: bool,
         io: &mut Io<'_>,
     ) -> Result<u8, Error> {
-        self.session.tell(io);
-        let shown = self.call(false, io);
-        let code = shown.show(&ended, io)?;
-        if shown.offer_override(&ended, io).await {
-            return Box::pin(self.decided(machine, true, confirmed, io)).await;
+        let code = gated.show(&ended, io)?;
+        if gated.offer_override(&ended, io).await {
+            return Box::pin(self.decided(machine, gated, confirmed, io)).await;
         }
         let begun = matches!(&ended, Ok(finished) if finished.written == Written::Override);
-        if begun && !self.session.is_dry() {
+        if begun {
             let followed = self.follow(&machine, io).await?;
             return Ok(if followed == exit::DONE {
                 code
@@ -174,27 +157,20 @@ impl Remove<'_> {
     /// Opens the pull request for a removal that is already in progress. This is needed if the pull
     /// request failed after an override, or if the TalosMachine was deleted by other means.
     pub(super) async fn propose_again(&self, io: &mut Io<'_>) -> Result<u8, Error> {
-        let call = self.call(true, io);
-        let begun = Box::pin(Run::begin(&call)).await;
-        self.session.tell(io);
-        let mut run = begun.map_err(|failed| failed.error)?;
+        let gated = self.gated();
+        let mut run = Run::begin(&gated).await?;
+        run.identify().await;
         let ended = match run.plan().await {
-            // The machine is not managed from Git, so there is nothing to propose.
-            WritePlan::Direct if io.document_format().is_none() => return Ok(exit::DONE),
-            WritePlan::Direct | WritePlan::PullRequest(_) => {
-                run.identify().await;
-                Ok(run.written(Written::Already))
-            }
-            WritePlan::Refused { message, .. } => Err(run.refused(message)),
             WritePlan::Override { then, .. } => {
-                run.identify().await;
                 let mut interrupt = std::pin::pin!(interrupt::pressed());
                 // The deletion has already been requested, so there is nothing to write.
                 let nothing = std::future::ready(Ok(()));
                 Box::pin(run.over(&then, interrupt.as_mut(), nothing)).await
             }
+            // The machine is not managed from Git, so there is nothing to propose.
+            _ if io.is_document() => Ok(run.written(Written::Already)),
+            _ => return Ok(exit::DONE),
         };
-        self.session.tell(io);
-        self.call(false, io).show(&ended, io)
+        gated.show(&ended, io)
     }
 }

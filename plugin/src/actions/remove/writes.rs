@@ -40,20 +40,17 @@ impl Remove<'_> {
             Ok(all.chain(self.data_loss(m)).collect())
         };
         let machine = admitted(io, async || self.annotate(machine.clone(), &wanted).await).await?;
-        self.session.tell(io);
         if self.session.is_dry() && !marked_before {
             // Admission would check the deletion against the stored, unannotated object.
             io.note("The server dry run covered only the allow-delete annotation. The deletion requires that annotation to be stored, so only the plan checked it.");
             return Ok(machine);
         }
         if let Err(error) = admitted(io, async || self.delete(&machine).await).await {
-            self.session.tell(io);
             if !marked_before && !self.session.is_dry() {
                 self.unmark(&machine, io).await;
             }
             return Err(error);
         }
-        self.session.tell(io);
         Ok(machine)
     }
 

@@ -12,19 +12,20 @@ use ichor_text::{abridged, printable};
 use serde_json::Value;
 
 use self::source::Found;
+use super::select::Chosen;
 use super::{Done, Options, Scene};
-use crate::actions::patch::parsed_patches;
+use crate::actions::patch;
 use crate::actions::predict::{check, predict};
 use crate::actions::start::WithPatch;
+use crate::actions::write::Call;
 use crate::actions::write::diff;
-use crate::actions::write::flow::Call;
+use crate::actions::write::flow::GatedWrite;
 use crate::client::resources::name_of;
 use crate::client::session::{DryRun, Session};
-use crate::git::{Change, Past, Work};
+use crate::git::{Past, Work};
 use crate::plan::write::Action;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::format::escaped;
-use crate::ui::interrupt;
 use crate::ui::io::Io;
 use crate::view::config::plan;
 use crate::view::undo::{Report, headline};
@@ -71,7 +72,7 @@ pub async fn run(
             .first()
             .map(|own| headline(own, session.clock())),
     );
-    let found = Box::pin(run.source(io.is_interactive()))
+    let found = Box::pin(run.source())
         .await
         .map_err(|error| run.pause_first(error))?;
     let past = found.as_ref().map(|found| &found.past);
@@ -85,7 +86,7 @@ pub async fn run(
             "Nothing is left to undo, because that commit restored the earlier state of patch {name}. To apply the change again, revert the commit in Git."
         );
         let mut done = Done::unchanged(report, notice, io);
-        done.code = work::patches(session, scene.name(), [name], options.watch, io).await?;
+        done.code = work::patches(session, scene.name(), [name], io).await?;
         return Ok(done);
     }
     if past.is_some_and(|past| run.is_restored(past)) {
@@ -94,8 +95,8 @@ pub async fn run(
         )]);
     } else {
         let checked = run.preview(past, io);
-        report.patch = checked.await.map_err(|error| run.pause_first(error))?;
-        if past.is_some() && !options.overridden {
+        report.patch = checked.map_err(|error| run.pause_first(error))?;
+        if past.is_some() && !session.overridden {
             io.out_lines([UNTIL_THE_MERGE]);
         }
     }
@@ -226,7 +227,7 @@ impl Run<'_> {
         };
         let is_text =
             past.after.is_none() || without_text(&past.before) == without_text(&past.after);
-        if self.options.overridden
+        if self.session.overridden
             && !past.is_undo
             && past.before.is_some()
             && (is_opaque(past) || !is_text)
@@ -298,11 +299,7 @@ impl Run<'_> {
     }
 
     /// Shows how each machine returns, and refuses to drop an adopted value.
-    async fn preview(
-        &self,
-        past: Option<&Past>,
-        io: &mut Io<'_>,
-    ) -> Result<Option<plan::Patch>, Error> {
+    fn preview(&self, past: Option<&Past>, io: &mut Io<'_>) -> Result<Option<plan::Patch>, Error> {
         let (scene, name) = (self.scene, self.name);
         let before = past.and_then(|past| past.before.as_ref());
         let mut report = plan::Report::default();
@@ -346,7 +343,7 @@ impl Run<'_> {
             predict(
                 &mut report,
                 vec![proposed],
-                parsed_patches(self.session).await?,
+                patch::parse(scene.patches.clone(), std::slice::from_ref(&scene.cluster)),
                 &scene.machines,
             );
         }
@@ -366,7 +363,7 @@ impl Run<'_> {
         }
         let mut others = pending(&scene.patches, &Vec::from_iter(&scene.machines));
         // With --override, the start names them.
-        others.retain(|own| *own != name && !self.options.overridden);
+        others.retain(|own| *own != name && !self.session.overridden);
         let notes = [
             (
                 "These values stay on the machines",
@@ -395,50 +392,37 @@ impl Run<'_> {
 
     /// Restores an edited patch, or deletes a new one.
     async fn write(&self, found: Option<&Found>, io: &mut Io<'_>) -> Result<Done, Error> {
-        let (session, options) = (self.session, self.options);
+        let session = self.session;
         let past = found.map(|found| &found.past);
         let before = past.and_then(|past| past.before.as_ref());
-        let text = before.map(|own| Change {
-            path: &["spec", "patch"],
-            value: own["spec"]["patch"].clone(),
-        });
-        let restore = past
-            .filter(|_| before.is_some())
-            .map(|past| Work::Restore(past.earlier.clone()));
+        let restore = past.map(|past| Work::Restore(past.earlier.clone()));
+        let call = before
+            .zip(restore.as_ref())
+            .map_or(Call::DeletePatch, |(manifest, restore)| {
+                Call::RestorePatch(&manifest["spec"]["patch"], restore)
+            });
         let summary = past
             .map(|past| format!("Undo commit {}", past.commit.id))
             .unwrap_or_default();
-        let action = if before.is_some() {
-            Action::UpdatePatch
-        } else {
-            Action::DeletePatch
-        };
         if self.live.is_none() {
             // An override has deleted the patch, and its pull request may be missing.
             return Box::pin(self.propose_alone(found, &Work::Remove, io)).await;
         }
         let start = Box::pin(self.start(io)).await?;
-        let mut call = Call {
-            versions: text.as_slice(),
-            restore: restore.as_ref(),
+        let confirmed = session.with_consent();
+        let write = GatedWrite {
             summary: &summary,
             is_undo: true,
-            override_asked: options.overridden,
             start: start.as_ref(),
-            silent: true,
-            interactive: io.is_interactive(),
-            ..Call::new(session, action, self.name)
+            ..GatedWrite::new(&confirmed, call, self.name)
         };
-        call.preflight().await?;
-        self.scene.confirm(
-            session,
-            &format!("the last change of patch {}", self.name),
-            options,
-            io,
-        )?;
-        let ended = call
-            .perform(io, std::pin::pin!(interrupt::pressed()))
-            .await?;
+        // A dry run has no prompt, and its write makes the same checks.
+        if !session.is_dry() {
+            write.preflight().await?;
+        }
+        let title = Chosen::Patch(self.name).title();
+        self.scene.confirm(session, &title, io)?;
+        let ended = write.perform(io).await?;
         Ok(Done {
             code: ended.code,
             written: ended.written,
@@ -448,11 +432,7 @@ impl Run<'_> {
 
     /// With `--override` or `--ignore-checks`, the marker that starts the restored patch.
     async fn start(&self, io: &mut Io<'_>) -> Result<Option<WithPatch>, Error> {
-        let Options {
-            overridden,
-            ignore_checks,
-            ..
-        } = self.options;
+        let (overridden, ignore_checks) = (self.session.overridden, self.options.ignore_checks);
         if !overridden && !ignore_checks {
             return Ok(None);
         }
@@ -461,8 +441,13 @@ impl Run<'_> {
                 "for a patch, --ignore-checks requires --override",
             ));
         }
-        let mut start =
-            WithPatch::prepare(self.session, self.name, &[self.name.to_owned()], false, io).await?;
+        let mut start = WithPatch::prepare(
+            &self.session.with_consent(),
+            self.name,
+            &[self.name.to_owned()],
+            io,
+        )
+        .await?;
         if ignore_checks {
             io.out_lines(start.ignore_checks());
         }
@@ -470,7 +455,7 @@ impl Run<'_> {
     }
 
     async fn follow(&self, past: Option<&Past>, io: &mut Io<'_>) -> Result<u8, Error> {
-        if !self.options.watch {
+        if !self.session.watch {
             return Ok(exit::DONE);
         }
         let before = past.and_then(|past| past.before.as_ref());
@@ -494,7 +479,7 @@ impl Run<'_> {
             io,
         )
         .await?;
-        work::patches(self.session, self.scene.name(), [self.name], true, io).await
+        work::patches(self.session, self.scene.name(), [self.name], io).await
     }
 
     /// Whether `undo --override` has created the patch, and no sync has changed it since.

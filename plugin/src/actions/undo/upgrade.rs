@@ -18,16 +18,17 @@ use self::requests::Requests;
 use super::select::{Chosen, previous};
 use super::{Done, Options, Scene};
 use crate::actions::rollback::{self, Ignored};
-use crate::actions::submit::Submission;
+use crate::actions::submit;
+use crate::actions::upgrade::installers;
 use crate::actions::upgrade::{change, pins};
-use crate::actions::write::flow::Call;
+use crate::actions::write::Call;
+use crate::actions::write::Targets;
+use crate::actions::write::flow::GatedWrite;
 use crate::client::access;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::{DryRun, Session};
 use crate::git::Change;
-use crate::plan::write::Action;
 use crate::ui::error::{Error, exit, ichor};
-use crate::ui::interrupt;
 use crate::ui::io::Io;
 use crate::view::undo::{Preview, Report};
 use crate::watch::wait;
@@ -69,15 +70,15 @@ pub async fn run(
         .pins
         .as_ref()
         .map(|_| pins(&scene.cluster.spec.talos.pins)));
-    let mut call = Call {
-        versions: &changes,
-        base: base.as_ref(),
+    let (confirmed, fields, base) = (session.with_consent(), &changes[..], base.as_ref());
+    let write = GatedWrite {
         summary: &summary,
         is_undo: true,
-        override_asked: options.overridden,
-        silent: true,
-        interactive: io.is_interactive(),
-        ..Call::new(session, Action::Upgrade, scene.name())
+        ..GatedWrite::new(
+            &confirmed,
+            Call::Upgrade(Targets { fields, base }),
+            scene.name(),
+        )
     };
     let is_idle = requests.is_empty() && changes.is_empty();
     let preview = Preview {
@@ -111,7 +112,7 @@ pub async fn run(
         };
         done = Done::unchanged(Report::default(), notice.to_owned(), io);
     } else {
-        Box::pin(run.check(&undo, &requests, &call, io))
+        Box::pin(run.check(&undo, &requests, (!changes.is_empty()).then_some(write), io))
             .await
             .map_err(|error| run.pause_first(error))?;
         let ignored =
@@ -126,8 +127,8 @@ pub async fn run(
             ))
             .await;
         }
-        scene.confirm(session, &chosen.title(), options, io)?;
-        if !options.yes && !session.is_dry() {
+        scene.confirm(session, &chosen.title(), io)?;
+        if session.needs_consent() {
             run.plan(&Scene::read(session, scene.name()).await?)?;
         }
         if session.dry_run != DryRun::Client {
@@ -135,7 +136,7 @@ pub async fn run(
             returned.map_err(|error| error.hint("To finish the undo:", chosen.command(scene)))?;
         }
         if !changes.is_empty() && session.dry_run != DryRun::Client {
-            match call.perform(io, std::pin::pin!(interrupt::pressed())).await {
+            match write.perform(io).await {
                 Ok(ended) => (done.code, done.written) = (ended.code, ended.written),
                 Err(error) => done.code = io.fail(&error),
             }
@@ -247,7 +248,7 @@ impl Run<'_> {
         &self,
         undo: &Undo,
         requests: &Requests,
-        call: &Call<'_>,
+        write: Option<GatedWrite<'_>>,
         io: &mut Io<'_>,
     ) -> Result<(), Error> {
         let session = self.session;
@@ -256,11 +257,9 @@ impl Run<'_> {
         }
         let canceled = requests.canceled.iter().map(|o| name_of(&o.metadata));
         access::preflight_each(session, "talosoperations", "delete", canceled).await?;
-        if call.versions.is_empty() {
-            return Ok(());
-        }
+        let Some(write) = write else { return Ok(()) };
         let has_returns = undo.talos.is_some() || undo.kubernetes.is_some();
-        call.preflight().await.map_err(|denied| {
+        write.preflight().await.map_err(|denied| {
             if has_returns {
                 self.without_spec(denied)
             } else {
@@ -373,30 +372,17 @@ impl Run<'_> {
         let mut has_stopped = done.code == exit::INTERRUPTED;
         for own in requests.returns {
             done.operations.push(own.operation.clone());
-            let submission = Submission {
-                session,
-                spec: own.operation.spec.clone(),
-                machines: &own.machines,
-                watch: self.options.watch,
-            };
             if !has_stopped {
                 let result = if own.is_new {
                     "created"
                 } else {
                     "already exists"
                 };
-                let code = Box::pin(submission.report(own.operation, result, io)).await?;
+                let code = Box::pin(submit::report(session, own.operation, result, io)).await?;
                 (has_stopped, done.code) = (code != exit::DONE, done.code.max(code));
             }
         }
         Ok(())
-    }
-}
-
-fn installers(list: &[ichor_api::upgrade::InstallerChoice]) -> Change {
-    Change {
-        path: &["spec", "upgrades", "installers"],
-        value: serde_json::json!(list),
     }
 }
 

@@ -5,9 +5,10 @@ use serde_json::Value;
 
 use super::gather::Gathered;
 use super::gitops;
+use super::gitops::Proposed;
 use crate::client::resources::name_of;
 use crate::client::session::Session;
-use crate::git::{Change, Description, Error, Object, Outcome, Proposal, Work};
+use crate::git::{Change, Description, Error, Object, Proposal, Work};
 use crate::plan::write::PullRequest;
 use crate::ui::error::ichor;
 use crate::ui::markdown::escape;
@@ -25,19 +26,6 @@ pub struct Addition<'a> {
     pub manifest: &'a Value,
     /// Whether the TalosMachine has already been created.
     pub overridden: bool,
-    /// Whether Git's credential helper may prompt the user.
-    pub interactive: bool,
-}
-
-/// The result of [`Addition::propose`].
-#[derive(Debug)]
-pub struct Proposed {
-    /// `None` on a dry run, unless Git already contains the machine.
-    pub outcome: Option<Outcome>,
-    /// The change in the format of `git apply`.
-    pub patch: String,
-    /// What the user needs to know.
-    pub notes: Vec<String>,
 }
 
 impl Addition<'_> {
@@ -47,7 +35,7 @@ impl Addition<'_> {
     /// If that is impossible, or Git has a different machine with this name.
     pub async fn propose(&self, request: &PullRequest) -> Result<Proposed, Error> {
         let (session, cluster) = (self.session, self.cluster);
-        let checkout = gitops::open(session, self.interactive, cluster, request).await?;
+        let checkout = gitops::open(session, cluster, request).await?;
         let sources = gitops::sources(cluster, request);
         let object = Object {
             group: names::GROUP.to_owned(),
@@ -79,26 +67,14 @@ impl Addition<'_> {
                 )));
             }
         }
-        let mut notes = prepared.notes.clone();
-        let outcome = if session.is_dry() {
-            prepared.patch.is_empty().then_some(Outcome::AlreadyInGit)
-        } else {
-            let proposal = Proposal {
-                prepared: &prepared,
-                sources: &sources,
-                object: &object,
-                work: &work,
-                description: &self.description(&object, &notes),
-            };
-            let published = Box::pin(checkout.propose(proposal)).await?;
-            notes.extend(published.warnings);
-            Some(published.outcome)
+        let proposal = Proposal {
+            prepared: &prepared,
+            sources: &sources,
+            object: &object,
+            work: &work,
+            description: &self.description(&object, &prepared.notes),
         };
-        Ok(Proposed {
-            outcome,
-            patch: prepared.patch,
-            notes,
-        })
+        gitops::publish(session, &checkout, proposal).await
     }
 
     /// Repositories are often public, so the text contains nothing about the user's connection.

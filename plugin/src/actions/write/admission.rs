@@ -36,7 +36,7 @@ pub async fn asked(
         }
         return Ok(TrackingDecision::CannotTell(why));
     }
-    let api = super::flow::Call::new(session, action, name).api();
+    let api = super::api(session, action);
     let patch = json!({"metadata": {
         "uid": object["metadata"]["uid"],
         "annotations": {ASKED: "true"},

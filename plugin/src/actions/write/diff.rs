@@ -1,45 +1,24 @@
 //! Lists the lines in which two texts differ, without the lines around them.
 
-use std::collections::HashMap;
-use std::fmt::Write as _;
+use std::time::Duration;
+
+use similar::{DiffTag, TextDiff};
 
 /// Returns the removed and added lines. Each group starts with its line number in `old`.
 pub fn without_context(old: &str, new: &str) -> String {
-    // How many more times each line occurs in the rest of `new` than in the rest of `old`.
-    let mut surplus: HashMap<&str, isize> = HashMap::new();
-    for (text, step) in [(old, -1), (new, 1)] {
-        for line in text.lines() {
-            *surplus.entry(line).or_default() += step;
-        }
+    let [old, new] = [old, new].map(|text| text.lines().collect::<Vec<_>>());
+    let diff = TextDiff::configure()
+        .timeout(Duration::from_secs(1))
+        .diff_slices(&old, &new);
+    let mut lines = Vec::new();
+    for group in diff.ops().iter().filter(|op| op.tag() != DiffTag::Equal) {
+        lines.push(format!("@@ line {} @@\n", group.old_range().start + 1));
+        lines.extend(
+            diff.iter_changes(group)
+                .map(|line| format!("{}{}\n", line.tag(), line.value())),
+        );
     }
-    let (old, new): (Vec<_>, Vec<_>) = (old.lines().collect(), new.lines().collect());
-    let (mut at_old, mut at_new, mut in_group) = (0, 0, false);
-    let mut diff = String::new();
-    loop {
-        let (line, added) = match (old.get(at_old).copied(), new.get(at_new).copied()) {
-            (None, None) => return diff,
-            (Some(before), Some(after)) if before == after => {
-                (at_old, at_new, in_group) = (at_old + 1, at_new + 1, false);
-                continue;
-            }
-            (Some(before), Some(after)) if surplus[before] >= 0 && surplus[after] > 0 => {
-                (after, true)
-            }
-            (Some(before), _) => (before, false),
-            (None, Some(after)) => (after, true),
-        };
-        if !std::mem::replace(&mut in_group, true) {
-            let _ = writeln!(diff, "@@ line {} @@", at_old + 1);
-        }
-        let (sign, step, position) = if added {
-            ('+', -1, &mut at_new)
-        } else {
-            ('-', 1, &mut at_old)
-        };
-        *position += 1;
-        *surplus.entry(line).or_default() += step;
-        let _ = writeln!(diff, "{sign}{line}");
-    }
+    lines.concat()
 }
 
 #[cfg(test)]
@@ -56,7 +35,7 @@ mod tests {
                 "@@ line 1 @@\n-a\n+c\n@@ line 3 @@\n-b\n",
             ),
             ("secret\na", "a\nsecret\na", "@@ line 1 @@\n+a\n"),
-            ("a\nb", "b\na", "@@ line 1 @@\n-a\n@@ line 3 @@\n+a\n"),
+            ("a\nb", "b\na", "@@ line 1 @@\n+b\n@@ line 2 @@\n-b\n"),
         ] {
             assert_eq!(without_context(old, new), diff);
         }

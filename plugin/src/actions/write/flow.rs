@@ -10,80 +10,93 @@ mod write;
 
 use std::pin::Pin;
 
-use ichor_gitops::forecast::Forecast;
 use serde_json::Value;
 
-use super::content::Content;
 use super::gather::Gathered;
 use super::words::{Words, is_deletion, words};
-use super::{Wanted, gitops, wanted};
-use crate::actions::audit::{AuditRecord, GitOpsReport, GitResult, ObjectReference, stamp};
+use super::{Call, Wanted, gitops};
+use crate::actions::audit::{AuditRecord, GitResult};
+use crate::actions::start::WithPatch;
+use crate::client::access;
 use crate::client::session::Session;
-use crate::client::{access, tracking};
-use crate::git::{Change, Checkout, Error as GitError, Outcome};
+use crate::git::{Checkout, Error as GitError, Outcome};
 use crate::plan::write::{Action, Edit, PullRequest, WritePlan, plan_write};
+use crate::ui::consent::Consent;
 use crate::ui::error::{Error, exit};
+use crate::ui::io::Io;
 use crate::watch::wait::Attempts;
 
 /// Completes when the user interrupts. It is polled only once an override starts writing. Before
 /// that there is no partial state to report, and Ctrl-C exits the program as usual.
 pub type Interrupt<'i> = Pin<&'i mut dyn Future<Output = ()>>;
 
-/// A request for one gated write.
+/// A change to one object, which Git may manage.
 #[derive(Clone, Copy, Debug)]
-#[allow(clippy::struct_excessive_bools, reason = "independent flags")]
-pub struct Call<'a> {
-    /// The connection.
+pub struct GatedWrite<'a> {
     pub session: &'a Session,
-    /// The action to perform.
-    pub action: Action,
-    /// Name of the object.
+    pub call: Call<'a>,
+    /// The name of the object.
     pub name: &'a str,
-    /// For [`Action::UpdatePatch`]: the new content.
-    pub content: Option<&'a Content>,
-    /// For [`Action::Approve`]: the consent for a machine in maintenance mode.
-    pub joining: Option<super::Joining<'a>>,
-    /// The fields to set, such as new versions or installers.
-    pub versions: &'a [Change],
-    /// The value from which the new one was computed. The object must still have it.
-    pub base: Option<&'a Change>,
-    /// `--override`.
-    pub override_asked: bool,
+    /// Whether to write before Git has the change.
+    pub overridden: bool,
     /// `--start`.
-    pub start: Option<&'a crate::actions::start::WithPatch>,
+    pub start: Option<&'a WithPatch>,
     /// The change in the user's terms, for the pull request. Empty if the fields say it all.
     pub summary: &'a str,
     /// Whether the change takes back an earlier one.
     pub is_undo: bool,
-    /// The edit in Git, if it restores earlier text instead of setting the fields.
-    pub restore: Option<&'a crate::git::Work>,
-    /// Whether Git's credential helper may prompt the user.
-    pub interactive: bool,
-    /// Whether to skip prompts.
-    pub silent: bool,
-    /// Whether the write only adds the fingerprint to an approval that was already reported.
-    pub fingerprint_only: bool,
+    /// Whether the user has accepted the risk of a revert, together with the offer of an override.
+    pub is_revert_accepted: bool,
 }
 
-impl<'a> Call<'a> {
-    /// The request without content or flags.
-    pub fn new(session: &'a Session, action: Action, name: &'a str) -> Self {
+impl<'a> GatedWrite<'a> {
+    pub fn new(session: &'a Session, call: Call<'a>, name: &'a str) -> Self {
         Self {
             session,
-            action,
+            call,
             name,
-            content: None,
-            joining: None,
-            versions: &[],
-            base: None,
-            override_asked: false,
+            overridden: session.overridden,
             start: None,
             summary: "",
             is_undo: false,
-            restore: None,
-            interactive: false,
-            silent: false,
-            fingerprint_only: false,
+            is_revert_accepted: false,
+        }
+    }
+
+    pub fn action(&self) -> Action {
+        self.call.action()
+    }
+
+    /// Performs the write. After a conflict, reads the object and plans the write again, provided
+    /// that only its status and metadata changed. A changed spec could change the meaning of the
+    /// request. A failure has written nothing, unless its `error` or `state` reports otherwise.
+    pub(super) async fn run(
+        &self,
+        io: &mut Io<'_>,
+        mut interrupt: Interrupt<'_>,
+    ) -> Result<Finished, Box<Failed>> {
+        let (run, actor) = tokio::join!(Run::begin(self), access::actor(self.session));
+        let mut run = Run { actor, ..run? };
+        run.check_permissions().await?;
+        if run.warn_of_imminent_revert(io) && self.may_ask(io) {
+            let question = "Pause the sync in another terminal first. Continue with the override?";
+            self.session.obtain(Consent::Optional(question), io)?;
+            run.gathered.owner = Run::begin(self).await?.gathered.owner;
+        }
+        let mut attempts = Attempts::default();
+        loop {
+            match run.carry_out(interrupt.as_mut()).await {
+                Err(failed) if failed.error.is_conflict() && attempts.again().await => {
+                    let again = Run::begin(self).await?;
+                    // A repeated request conflicts with itself if the first response was lost.
+                    let is_done = again.wanted.is_live && again.version()[0] == run.version()[0];
+                    if again.version() != run.version() && !is_done {
+                        return Err(failed);
+                    }
+                    (run.gathered, run.wanted) = (again.gathered, again.wanted);
+                }
+                ended => return ended,
+            }
         }
     }
 }
@@ -106,8 +119,7 @@ pub enum Written {
 pub struct Finished {
     /// The machine-readable result.
     pub record: AuditRecord,
-    /// Printed as further fields of the record.
-    pub report: GitOpsReport,
+
     /// What was written.
     pub written: Written,
     /// The outcome of the pull request, if one was needed and could be opened.
@@ -123,26 +135,9 @@ pub struct Finished {
 impl Finished {
     /// Success, unless it is unknown whether Git contains the object.
     pub fn exit_code(&self) -> u8 {
-        match self.report.git {
+        match self.record.gitops.git {
             Some(GitResult::CannotTell) => exit::ERROR,
             _ => exit::DONE,
-        }
-    }
-
-    /// Removes the warning of an imminent revert, which the user has seen before the write.
-    pub fn omit_warning(&mut self, session: &Session) {
-        if let Some(forecast) = self
-            .report
-            .revert
-            .as_ref()
-            .filter(|forecast| forecast.is_imminent())
-            && let Some(notice) = &mut self.record.notice
-        {
-            let reminder = "Warning: the sync is not paused. If it reverts the change, pause it as shown above and repeat the override.";
-            *notice = notice.replace(
-                &tracking::notice(session, forecast, Forecast::notice),
-                reminder,
-            );
         }
     }
 
@@ -180,74 +175,17 @@ impl From<Error> for Failed {
     }
 }
 
-/// The user's response to the warning that a sync will revert an override.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Response {
-    /// The user was not asked.
-    None,
-    /// The user continues, possibly after pausing the sync.
-    Confirmed,
-    /// The user cancels the command.
-    Declined,
-}
-
-/// Checks that `--start` comes with `--override`.
-///
-/// # Errors
-/// [`Error::Usage`] otherwise.
-pub fn check_start(start: bool, overridden: bool) -> Result<(), Error> {
-    if start && !overridden {
-        return Err(Error::usage(
-            "--start skips a safety delay, so it requires --override",
-        ));
-    }
-    Ok(())
-}
-
-/// Performs a gated write. After a conflict, reads the object and plans the write again, provided
-/// that only its status and metadata changed. A changed spec could change the meaning of the
-/// request. `warn` shows the forecast of an imminent revert before the write.
-///
-/// # Errors
-/// [`Failed`]. Nothing was written, unless its `error` or `state` reports otherwise.
-pub async fn run(
-    call: &Call<'_>,
-    mut interrupt: Interrupt<'_>,
-    warn: impl FnOnce(&str) -> Response,
-) -> Result<Finished, Box<Failed>> {
-    let mut run = Run::begin(call).await?;
-    run.check_permissions().await.map_err(Failed::from)?;
-    match run.imminent_revert().as_deref().map(warn) {
-        Some(Response::Declined) => return Err(Box::new(Error::declined().into())),
-        Some(Response::Confirmed) => run.gathered.owner = Run::begin(call).await?.gathered.owner,
-        Some(Response::None) | None => {}
-    }
-    run.identify().await;
-    let mut attempts = Attempts::default();
-    loop {
-        match run.carry_out(interrupt.as_mut()).await {
-            Err(failed) if failed.error.is_conflict() && attempts.again().await => {
-                let again = Run {
-                    actor: run.actor.clone(),
-                    ..Run::begin(call).await?
-                };
-                // A repeated request conflicts with itself if the first response was lost.
-                let is_done = again.wanted.is_live && again.version()[0] == run.version()[0];
-                if again.version() != run.version() && !is_done {
-                    return Err(failed);
-                }
-                run = again;
-            }
-            ended => return ended,
-        }
+impl From<Error> for Box<Failed> {
+    fn from(error: Error) -> Self {
+        Self::new(error.into())
     }
 }
 
-/// A gated write with all the inputs for its plan. [`run`] performs it in full. Commands that write
-/// in their own way, such as `remove`, call the steps individually.
+/// A gated write with all the inputs for its plan. `remove` writes in another way, and so calls the
+/// steps individually.
 #[derive(Debug)]
 pub struct Run<'a> {
-    call: &'a Call<'a>,
+    gated: &'a GatedWrite<'a>,
     /// The state read from the cluster.
     pub gathered: Gathered,
     wanted: Wanted,
@@ -255,65 +193,29 @@ pub struct Run<'a> {
     consent_in_git: Option<bool>,
     /// The checkout of the repository, if it has already been opened.
     checkout: Option<Checkout>,
+    /// Whether the user has seen the warning of an imminent revert.
+    has_warned: bool,
 }
 
 impl<'a> Run<'a> {
-    /// Reads the object and its GitOps state.
-    ///
-    /// # Errors
-    /// If the object cannot be read, or its state does not allow the action.
-    pub async fn begin(call: &'a Call<'a>) -> Result<Self, Box<Failed>> {
-        let gathered = Gathered::read(call.session, call.action, call.name, call.override_asked)
-            .await
-            .map_err(Failed::from)?;
-        Self::new(call, gathered)
-    }
-
-    fn new(call: &'a Call<'a>, gathered: Gathered) -> Result<Self, Box<Failed>> {
-        let boxed = |error: Error| Box::new(Failed::from(error));
-        let flags = call.session.given.at(&gathered.namespace);
-        let wanted = wanted(
-            call.action,
-            call.name,
-            &gathered.object,
-            call.content,
-            call.versions,
-            &flags,
-        )
-        .map_err(boxed)?;
-        if let Some(base) = call.base {
-            super::refuse_unknown(&gathered.object, base.path).map_err(boxed)?;
-        }
-        if let Some(base) = call.base
-            && !wanted.is_live
-            && !base.is_made(&gathered.object)
-        {
-            return Err(boxed(
-                Error::failed(format!(
-                    "{} {} was not updated, because {base} changed while the command ran",
-                    call.action.kind(),
-                    call.name
-                ))
-                .note("Run the command again."),
-            ));
-        }
-        let wanted = match call.joining {
-            Some(joining) => wanted.joining(joining, &gathered.object),
-            None => wanted,
-        };
+    /// Reads the object and its GitOps state. Fails if that state does not allow the change.
+    pub async fn begin(gated: &'a GatedWrite<'a>) -> Result<Self, Error> {
+        let gathered = Gathered::read(gated.session, gated.action(), gated.name, gated.overridden);
+        let gathered = Box::pin(gathered).await?;
         Ok(Self {
-            call,
+            gated,
+            wanted: gated.call.wanted(gated.name, &gathered.object)?,
             gathered,
-            wanted,
             actor: access::UNKNOWN.to_owned(),
             consent_in_git: None,
             checkout: None,
+            has_warned: false,
         })
     }
 
     /// Looks up the caller's username. A failure is ignored, so that it cannot block an emergency.
     pub async fn identify(&mut self) {
-        self.actor = access::actor(self.call.session).await;
+        self.actor = access::actor(self.gated.session).await;
     }
 
     async fn carry_out(&mut self, interrupt: Interrupt<'_>) -> Result<Finished, Box<Failed>> {
@@ -339,10 +241,10 @@ impl<'a> Run<'a> {
         let plan = self.decide();
         if let WritePlan::PullRequest(request) = &plan
             && request.edit == Edit::RemoveDocument
-            && self.call.action != Action::DeletePatch
+            && self.gated.action() != Action::DeletePatch
         {
-            let (call, gathered) = (self.call, &self.gathered);
-            let opened = gitops::open(call.session, call.interactive, gathered, request).await;
+            let (gated, gathered) = (self.gated, &self.gathered);
+            let opened = gitops::open(gated.session, gathered, request).await;
             if let Ok(checkout) = opened {
                 let (sources, object) =
                     (gitops::sources(gathered, request), gitops::object(gathered));
@@ -356,36 +258,21 @@ impl<'a> Run<'a> {
     }
 
     fn decide(&self) -> WritePlan {
-        let call = self.call;
+        let gated = self.gated;
         plan_write(
             &self
                 .gathered
-                .snapshot(call.action, self.consent_in_git, call.override_asked),
+                .snapshot(gated.action(), self.consent_in_git, gated.overridden),
         )
     }
 
     fn words(&self) -> Words {
-        words(self.call.action)
+        words(self.gated.action())
     }
 
     /// The object's kind and name, as in `TalosMachine m1`.
     fn object(&self) -> String {
-        format!("{} {}", self.call.action.kind(), self.gathered.name)
-    }
-
-    fn record(&self, overridden: bool) -> AuditRecord {
-        AuditRecord {
-            actor: self.actor.clone(),
-            action: self.call.action.audit(overridden),
-            object: ObjectReference {
-                kind: self.call.action.kind().to_owned(),
-                namespace: self.gathered.namespace.clone(),
-                name: self.gathered.name.clone(),
-            },
-            time: stamp(self.call.session.clock().now),
-            pull_request: None,
-            notice: None,
-        }
+        format!("{} {}", self.gated.action().kind(), self.gathered.name)
     }
 
     /// Builds the failure for a refused plan.
@@ -399,9 +286,13 @@ impl<'a> Run<'a> {
 
     /// The result of the write itself, before anything is proposed.
     pub fn written(&self, written: Written) -> Finished {
+        let (gated, actor) = (self.gated, self.actor.clone());
+        let (action, kind) = (
+            gated.action().audit(written == Written::Override),
+            gated.action().kind(),
+        );
         Finished {
-            record: self.record(written == Written::Override),
-            report: GitOpsReport::default(),
+            record: AuditRecord::new(gated.session, actor, &action, kind, gated.name),
             written,
             proposal: None,
             patch: None,
@@ -414,9 +305,7 @@ impl<'a> Run<'a> {
         if self.wanted.is_live {
             return Ok(self.already().await);
         }
-        self.write()
-            .await
-            .map_err(|failed| Box::new(Failed::from(failed)))?;
+        self.write().await?;
         let mut finished = self.written(Written::Direct);
         self.add_timing(&mut finished).await;
         Ok(finished)
@@ -428,11 +317,11 @@ impl<'a> Run<'a> {
     /// If no pull request could be opened.
     pub async fn through_git(&self, request: &PullRequest) -> Result<Finished, Box<Failed>> {
         let proposed = match self.propose(request, false).await {
-            Ok(proposed) => proposed,
+            Ok((proposed, _)) => proposed,
             Err((why, patch)) => return Err(self.not_proposed(request.edit, &why, patch)),
         };
         let is_there = matches!(proposed.outcome, Some(Outcome::AlreadyInGit));
-        if is_there && self.wanted.is_live && !is_deletion(self.call.action) {
+        if is_there && self.wanted.is_live && !is_deletion(self.gated.action()) {
             return Ok(self.written(Written::Already));
         }
         let mut finished = self.written(Written::No);
@@ -456,7 +345,7 @@ impl<'a> Run<'a> {
             GitError::NotInGit(_) if edit == Edit::AddAllowDelete => {
                 "If the manifest was already deleted from Git, add --override to remove the machine.".clone_into(&mut next);
             }
-            GitError::CannotTell(_) if !self.call.session.is_dry() => {
+            GitError::CannotTell(_) if !self.gated.session.is_dry() => {
                 next = format!(
                     "{next}\n{}",
                     self.save(patch.as_deref(), Some(edit)).message

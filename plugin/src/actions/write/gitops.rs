@@ -15,8 +15,10 @@ use super::{Write, content, diff};
 use crate::client::session::Session;
 use crate::git::source::{self, Files, Source};
 use crate::git::{self, Access, Change, Checkout, Error, Object, Prepared, Work};
+use crate::git::{Outcome, Proposal};
 use crate::plan::write::{Edit, PullRequest};
 use crate::ui::error::Request;
+use crate::ui::io::Io;
 
 /// The keys to try, in order, in the Secret that `spec.gitops.credentialsSecretRef` names.
 const SECRET_KEYS: [&str; 2] = ["token", "password"];
@@ -104,14 +106,59 @@ async fn secret(
 /// If the repository cannot be checked out.
 pub async fn open(
     session: &Session,
-    interactive: bool,
     gathered: &Gathered,
     request: &PullRequest,
 ) -> Result<Checkout, Error> {
     let (namespace, gitops) = (&gathered.namespace, gathered.gitops());
     let repository = &request.repository;
-    let access = access(session, interactive, namespace, gitops, repository).await;
+    let access = access(session, session.interactive, namespace, gitops, repository).await;
     Checkout::open(access, repository, request.branch.as_deref()).await
+}
+
+/// A change that passed the build check.
+pub struct Proposed {
+    /// `None` on a dry run, unless Git already contains the change.
+    pub outcome: Option<Outcome>,
+    /// The change in the format of `git apply`.
+    pub patch: String,
+    /// What the user needs to know.
+    pub notes: Vec<String>,
+}
+
+impl Proposed {
+    /// Prints the notes, and the patch of a dry run.
+    pub fn print(self, io: &mut Io<'_>) -> Option<Outcome> {
+        if self.outcome.is_none() {
+            io.out_verbatim(&self.patch);
+        }
+        for note in &self.notes {
+            io.note(&printable(note));
+        }
+        self.outcome
+    }
+}
+
+/// Opens the pull request. A dry run pushes nothing.
+pub async fn publish(
+    session: &Session,
+    checkout: &Checkout,
+    proposal: Proposal<'_>,
+) -> Result<Proposed, Error> {
+    let (patch, mut notes) = (
+        proposal.prepared.patch.clone(),
+        proposal.prepared.notes.clone(),
+    );
+    let mut outcome = patch.is_empty().then_some(Outcome::AlreadyInGit);
+    if !session.is_dry() {
+        let published = Box::pin(checkout.propose(proposal)).await?;
+        notes.extend(published.warnings);
+        outcome = Some(published.outcome);
+    }
+    Ok(Proposed {
+        outcome,
+        patch,
+        notes,
+    })
 }
 
 /// The directories that may define the object. They share one repository and branch, because a pull
@@ -190,10 +237,7 @@ pub fn work(gathered: &Gathered, write: &Write, edit: Edit) -> Work {
 
 /// The change that sets the annotation that allows deletion.
 pub fn allow_delete() -> Change {
-    Change {
-        path: &["metadata", "annotations", names::ALLOW_DELETE],
-        value: "true".into(),
-    }
+    Change::new(&["metadata", "annotations", names::ALLOW_DELETE], "true")
 }
 
 /// Converts a live object to a manifest for Git, keeping only the fields that users declare.

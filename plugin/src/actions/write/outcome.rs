@@ -1,17 +1,19 @@
 //! Prints the result of a change and, on a terminal, offers to repeat it as an override.
 
 use ichor_api::names;
-use serde::Serialize;
 
-use crate::actions::audit::{AuditRecord, GitOpsReport};
+use super::Call;
+use super::flow::{Failed, Finished, GatedWrite, Interrupt, Run, Written};
+use crate::actions::audit::AuditRecord;
 use crate::actions::write::failure;
-use crate::actions::write::flow::{self, Call, Failed, Finished, Interrupt, Response, Written};
 use crate::actions::write::words::words;
 use crate::client::access;
 use crate::git::Outcome;
-use crate::plan::write::{Action, Edit};
+use crate::plan::write::Action;
+use crate::plan::write::Edit;
+use crate::ui::consent::Consent;
 use crate::ui::error::Error;
-use crate::ui::format::Output;
+use crate::ui::interrupt;
 use crate::ui::io::Io;
 use crate::ui::output;
 
@@ -20,58 +22,31 @@ use crate::ui::output;
 pub(crate) struct Ended {
     /// The exit code.
     pub code: u8,
-    /// Whether the change was written or proposed, even if the exit code reports a problem in Git.
-    pub completed: bool,
     /// The API server's message, if the write failed because the content was rejected.
     pub content_refused: Option<String>,
-    /// The record of a completed write.
-    pub written: Option<(AuditRecord, GitOpsReport)>,
+    /// The record of a change that was written or proposed, even if the exit code reports a problem in Git.
+    pub written: Option<AuditRecord>,
 }
 
-/// The document for `-o json` and `-o yaml`.
-#[derive(Serialize)]
-struct Document<'a> {
-    #[serde(flatten)]
-    record: &'a AuditRecord,
-    #[serde(flatten)]
-    report: &'a GitOpsReport,
-}
-
-impl Call<'_> {
+impl GatedWrite<'_> {
     /// Performs the write and prints the result. Repeats the write as an override if the user
     /// accepts that offer.
-    pub(crate) async fn perform(
-        &mut self,
+    pub(crate) async fn perform(self, io: &mut Io<'_>) -> Result<Ended, Error> {
+        self.perform_until(io, std::pin::pin!(interrupt::pressed()))
+            .await
+    }
+
+    /// Like [`Self::perform`], but stops when `interrupt` completes.
+    pub(crate) async fn perform_until(
+        mut self,
         io: &mut Io<'_>,
         mut interrupt: Interrupt<'_>,
     ) -> Result<Ended, Error> {
-        let mut has_warned = false;
-        let warn = |warning: &str| {
-            // A document contains the forecast, and the approval has already shown it.
-            if io.output.is_some() || self.fingerprint_only {
-                return Response::None;
-            }
-            io.note(warning);
-            has_warned = true;
-            if !self.may_ask(io) {
-                Response::None
-            } else if io
-                .confirm("Pause the sync in another terminal first. Continue with the override?")
-            {
-                Response::Confirmed
-            } else {
-                Response::Declined
-            }
-        };
-        let mut ended = Box::pin(flow::run(self, interrupt.as_mut(), warn)).await;
-        if has_warned && let Ok(finished) = &mut ended {
-            finished.omit_warning(self.session);
-        }
-        self.session.tell(io);
+        let mut ended = Box::pin(self.run(io, interrupt.as_mut())).await;
         let mut code = self.show(&ended, io)?;
-        if !self.override_asked && self.offer_override(&ended, io).await {
-            self.override_asked = true;
-            return Box::pin(self.perform(io, interrupt)).await;
+        if self.offer_override(&ended, io).await {
+            ended = Box::pin(self.run(io, interrupt)).await;
+            code = self.show(&ended, io)?;
         }
         if let Some(Err(error)) = self.start.map(|start| start.result(self.name)) {
             code = io.fail(&error);
@@ -82,51 +57,58 @@ impl Call<'_> {
         };
         Ok(Ended {
             code,
-            completed: ended.is_ok(),
+
             content_refused,
-            written: ended
-                .ok()
-                .map(|finished| (finished.record, finished.report)),
+            written: ended.ok().map(|finished| finished.record),
         })
     }
 
     /// Whether to prompt: only on a terminal, and only if no flag disables prompts.
     pub(crate) fn may_ask(&self, io: &Io<'_>) -> bool {
-        io.in_is_terminal
-            && io.err_is_terminal
-            && io.out_is_terminal
-            && io.output.is_none()
-            && !self.silent
-            && !self.session.is_dry()
+        self.session.asks(io) && io.out_is_terminal && io.is_text()
     }
 
-    /// Whether the user, who has the verb `override`, chooses to repeat the change as an override.
+    /// Asks a user who has the verb `override` whether to repeat the change as an override. That
+    /// question also covers the risk of a revert.
     pub(crate) async fn offer_override(
-        &self,
+        &mut self,
         ended: &Result<Finished, Box<Failed>>,
         io: &mut Io<'_>,
     ) -> bool {
-        let (command, name) = (words(self.action).command, self.name);
-        let flag = self
-            .joining
-            .and_then(|joining| joining.member)
-            .map_or("", |_| " --replace-member");
-        let question = match self.action {
-            Action::Extensions | Action::Upgrade => {
-                "Repeat the command with --override now?".to_owned()
-            }
-            Action::UpdatePatch | Action::DeletePatch => {
-                format!("Run \"config {command} {name} --override\" now?")
-            }
-            _ => format!("Run \"{command} {name}{flag} --override\" now?"),
-        };
-        let review = access::override_of(self.session, self.action.resource(), name);
-        ended
+        let (session, action, name) = (self.session, self.action(), self.name);
+        let review = access::override_of(session, action.resource(), name);
+        let helps = ended
             .as_ref()
-            .map_or_else(|failed| failed.offer, |finished| finished.offer)
-            && self.may_ask(io)
-            && matches!(access::may(self.session, &review).await, Ok(true))
-            && io.confirm(&format!("You may skip the review. {question}"))
+            .map_or_else(|failed| failed.offer, |finished| finished.offer);
+        if self.overridden
+            || !helps
+            || !self.may_ask(io)
+            || !matches!(access::may(session, &review).await, Ok(true))
+        {
+            return false;
+        }
+        self.overridden = true;
+        let run = Run::begin(self).await;
+        let is_reverted = run.is_ok_and(|run| run.imminent_revert().is_some());
+        let risk = if is_reverted {
+            ", but a sync will revert the change unless you pause that sync first"
+        } else {
+            ""
+        };
+        // A wipe that a sync could interrupt needs its typed confirmation.
+        self.is_revert_accepted = is_reverted && action != Action::DeleteMachine;
+        let command = words(action).command;
+        let member = self.call.joining().and_then(|joining| joining.member);
+        let flag = member.map_or("", |_| " --replace-member");
+        let question = match action {
+            Action::Extensions | Action::Upgrade => "Repeat the command with --override".to_owned(),
+            Action::UpdatePatch | Action::DeletePatch => {
+                format!("Run \"config {command} {name} --override\"")
+            }
+            _ => format!("Run \"{command} {name}{flag} --override\""),
+        };
+        let question = format!("You may skip the review{risk}. {question} now?");
+        session.obtain(Consent::Optional(&question), io).is_ok()
     }
 
     /// Prints the result and returns the exit code.
@@ -151,53 +133,43 @@ impl Call<'_> {
 
     /// Prints a patch to stdout, or to stderr if `-o` is set.
     fn patch(patch: Option<&str>, io: &mut Io<'_>) {
-        let Some(patch) = patch.filter(|patch| !patch.is_empty()) else {
-            return;
-        };
-        if io.output.is_none() {
+        if let Some(patch) = patch.filter(|patch| !patch.is_empty()) {
             io.out_verbatim(patch);
-        } else {
-            io.note_verbatim(patch);
         }
     }
 
     fn finished(&self, finished: &Finished, io: &mut Io<'_>) -> Result<u8, Error> {
-        let (words, name) = (words(self.action), self.name);
+        let (words, name) = (words(self.action()), self.name);
         let object = format!("{}.{}", words.singular, names::GROUP);
-        match io.output {
-            Some(form @ (Output::Json | Output::Yaml)) => {
-                let (record, report) = (&finished.record, &finished.report);
-                output::document(io, form, &Document { record, report })?;
-                Self::patch(finished.patch.as_deref(), io);
-                return Ok(finished.exit_code());
-            }
-            Some(Output::Name) => io.out_lines([format!("{object}/{name}")]),
-            Some(Output::Wide) | None => {
-                let dry = self.session.dry_run.suffix();
-                let said = match finished.written {
-                    Written::No => format!(
-                        "not {} yet: the change must be synced from Git",
-                        words.written
-                    ),
-                    Written::Already => words.already.to_owned(),
-                    Written::Direct | Written::Override if self.fingerprint_only => {
-                        "fingerprint confirmed".to_owned()
-                    }
-                    Written::Direct => words.done.to_owned(),
-                    Written::Override => format!("{} under override", words.done),
-                };
-                io.out_lines([format!("{object} {name:?} {said}{dry}")]);
-            }
+        if io.document(&finished.record)? {
+            Self::patch(finished.patch.as_deref(), io);
+            return Ok(finished.exit_code());
+        }
+        if !io.name(words.singular, name) {
+            let dry = self.session.dry_run.suffix();
+            let said = match finished.written {
+                Written::No => format!(
+                    "not {} yet: the change must be synced from Git",
+                    words.written
+                ),
+                Written::Already => words.already.to_owned(),
+                Written::Direct | Written::Override
+                    if matches!(self.call, Call::ConfirmFingerprint(_)) =>
+                {
+                    "fingerprint confirmed".to_owned()
+                }
+                Written::Direct => words.done.to_owned(),
+                Written::Override => format!("{} under override", words.done),
+            };
+            io.out_lines([format!("{object} {name:?} {said}{dry}")]);
         }
         Self::patch(finished.patch.as_deref(), io);
-        if let Some(outcome) = &finished.proposal {
-            let said = in_git(finished, outcome);
-            if matches!(io.output, None | Some(Output::Wide)) {
-                io.out_lines([said]);
-            } else {
-                io.note(&said);
-            }
-        }
+        io.out_lines(
+            finished
+                .proposal
+                .iter()
+                .map(|outcome| in_git(finished, outcome)),
+        );
         if let Some(notice) = &finished.record.notice {
             io.note(notice);
         }

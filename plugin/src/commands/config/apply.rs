@@ -13,7 +13,6 @@ use crate::client::session::Session;
 use crate::client::target::find;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::watch::work;
 
 /// Reapply a machine's patches, overwriting changes made outside Ichor
@@ -32,10 +31,7 @@ pub struct ApplyArgs {
 
 /// Asks the agent to overwrite settings that were changed outside Ichor.
 pub async fn run(session: &Session, args: &ApplyArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::CHANGES, "config apply")?;
-    let machine = find(session, &args.target.machine).await;
-    session.tell(io);
-    let machine = machine?;
+    let machine = find(session, &args.target.machine).await?;
     let name = name_of(&machine.metadata);
     let Some(conflict) = machine.conflict() else {
         let message = format!("{name} is unchanged: the agent has reported no drift to overwrite.");
@@ -47,9 +43,8 @@ pub async fn run(session: &Session, args: &ApplyArgs, io: &mut Io<'_>) -> Result
         "annotations": {names::OVERWRITE_CONFIGURATION: conflict},
     }});
     resources::patch(session, &machine, patch).await?;
-    session.tell(io);
     let message = format!("Overwrite requested: the agent will reapply the patches to {name}.");
     audit::done(session, "config-apply", &machine, &message, io).await?;
     let cluster = &machine.spec.cluster_ref.name;
-    work::cluster(session, cluster, Some(&machine), args.follow.watch, io).await
+    work::cluster(session, cluster, Some(&machine), io).await
 }

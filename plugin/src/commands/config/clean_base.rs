@@ -12,9 +12,7 @@ use serde_json::json;
 use crate::args::examples;
 use crate::commands::config::files::{self, create_private, unreadable};
 use crate::ui::error::{Error, exit};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
-use crate::ui::output;
 
 /// Remove the settings that belong in patches from base configurations, without contacting a cluster
 ///
@@ -40,7 +38,6 @@ const NO_BASE: &str =
     "expected Talos machine configurations, such as controlplane.yaml and worker.yaml";
 
 pub fn run(args: &CleanBaseArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::DOCUMENTS, "config clean-base")?;
     match &args.output_dir {
         Some(directory) => clean_directory(args, directory, io)?,
         None if args.input.is_dir() => {
@@ -124,13 +121,11 @@ fn clean_directory(
         return Err(unreadable(input, NO_BASE));
     }
     create_private(&files)?;
-    if let Some(form) = io.output {
-        let paths: Vec<_> = files
-            .iter()
-            .map(|(path, _)| json!({"path": path.to_string_lossy()}))
-            .collect();
-        output::document(io, form, &json!({"files": paths}))?;
-    }
+    let paths: Vec<_> = files
+        .iter()
+        .map(|(path, _)| json!({"path": path.to_string_lossy()}))
+        .collect();
+    io.document(&json!({"files": paths}))?;
     io.note(&printable(&format!(
         "Wrote {} to {}. The files contain the cluster's keys, so do not commit them.",
         count(files.len(), "base configuration"),
@@ -161,5 +156,5 @@ fn clean_secret(
     if !has_base {
         return Err(unreadable(input, NO_BASE));
     }
-    output::document(io, io.output.unwrap_or(Output::Yaml), &secret)
+    io.manifest(&secret)
 }

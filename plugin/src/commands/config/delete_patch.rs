@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::actions::gated::{self, Batch};
 use crate::actions::patch;
+use crate::actions::write::Call;
 use crate::args::complete::complete_config_patch;
 use crate::args::examples;
 use crate::args::parse::parse_config_patch;
@@ -43,19 +44,17 @@ pub struct DeletePatchArgs {
 
 pub async fn run(session: &Session, args: &DeletePatchArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     let batch = Batch {
-        overridden: args.git.override_,
         start: args.urgency.start,
-        ..Batch::new(Action::DeletePatch, &args.names, args.write.yes)
+        ..Batch::new(Call::DeletePatch, &args.names)
     };
     let mut followed = Vec::new();
     for name in &args.names {
-        let follows = args.follow.watch && !session.is_dry();
         let stored = match patch::get(session, name).await {
             // The deletion reports any problem with the name.
-            Err(_) if !follows => continue,
+            Err(_) if !session.follows() => continue,
             stored => stored?,
         };
-        if follows {
+        if session.follows() {
             followed.push((stored.spec.cluster_ref.name.clone(), name));
         }
         let parsed = ParsedPatch::new(stored);
@@ -69,7 +68,7 @@ pub async fn run(session: &Session, args: &DeletePatchArgs, io: &mut Io<'_>) -> 
         && let Some((cluster, name)) = followed.pop()
     {
         wait::for_sync(session, Action::DeletePatch, name, Value::is_null, io).await?;
-        code = work::patches(session, &cluster, [&**name], true, io).await?;
+        code = work::patches(session, &cluster, [&**name], io).await?;
     }
     Ok(code)
 }

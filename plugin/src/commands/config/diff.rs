@@ -15,7 +15,6 @@ use crate::client::session::Session;
 use crate::client::target::find;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::view::config::{Machine, Report, Setting, Unchecked};
 
 /// Show pending configuration changes and drift
@@ -29,7 +28,6 @@ pub struct DiffArgs {
 
 /// Exits with 4 if a machine differs from its patches.
 pub async fn run(session: &Session, args: &DiffArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::DOCUMENTS, "config diff")?;
     let namespace = &session.namespace;
     let one = match &args.machine {
         Some(name) => Some(find(session, name).await?),
@@ -43,9 +41,7 @@ pub async fn run(session: &Session, args: &DiffArgs, io: &mut Io<'_>) -> Result<
     {
         return Err(resources::no_cluster(session, "config diff").await);
     }
-    let patches = parsed_patches(session).await;
-    session.tell(io);
-    let patches = patches?;
+    let patches = parsed_patches(session).await?;
     let mut report = Report::default();
     let (mut theirs, mut waits) = (None, false);
     let others: Vec<&TalosMachine> = all.iter().collect();
@@ -70,8 +66,7 @@ pub async fn run(session: &Session, args: &DiffArgs, io: &mut Io<'_>) -> Result<
     } else {
         exit::WAIT
     };
-    if let Some(form) = io.output {
-        output::document(io, form, &report)?;
+    if io.document(&report)? {
         return Ok(code);
     }
     if report.machines.is_empty() {

@@ -10,7 +10,7 @@ use clap_complete::engine::ArgValueCompleter;
 use ichor_api::MachineRole;
 use ichor_import::{Conversion, Error as ImportError, Layout, Manifests, Options};
 use ichor_text::{count, is_unprintable, printable};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::directory::{Directory, Files};
 use self::existing::Existing;
@@ -107,7 +107,6 @@ pub fn run(
     env: &Env,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(io.output, &output::DOCUMENTS, "config import")?;
     let directory = Directory::of(args, namespace)?;
     let existing = directory
         .as_ref()
@@ -299,13 +298,7 @@ fn print(manifests: Manifests, io: &mut Io<'_>) -> Result<(), Error> {
         io.note(&format!("Warning: the output contains {secrets} in plain text. Before you commit it, separate them with --secrets-file FILE."));
     }
     objects.extend(manifests.patches);
-    if io.output == Some(Output::Json) {
-        output::document(
-            io,
-            Output::Json,
-            &json!({"apiVersion": "v1", "kind": "List", "items": objects}),
-        )?;
-    } else {
+    if !io.json_list(&objects)? {
         output::print_serialized(io, Output::Yaml, &to_yaml(&objects)?);
     }
     io.note(&format!(

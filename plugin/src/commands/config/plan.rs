@@ -6,6 +6,7 @@ use clap::{Args, ValueHint};
 use ichor_api::MachineRole;
 
 use super::proposed::Input;
+use crate::actions::patch;
 use crate::actions::predict::{check, predict};
 use crate::args::examples;
 use crate::args::parse::role;
@@ -13,7 +14,6 @@ use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::view::config::plan::Report;
 
 /// Preview which machines a patch reaches and how each path is applied. Changes nothing
@@ -30,15 +30,13 @@ pub struct ConfigPlanArgs {
 
 /// Exits with 3 if a patch is invalid or refused. It only reads, and prints no values.
 pub async fn run(session: &Session, args: &ConfigPlanArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::DOCUMENTS, "config plan")?;
     let input = Input::read(&args.filename, &session.env, io).await?;
     let namespace = Some(session.namespace.as_str());
     let (clusters, machines, stored) = tokio::join!(
         resources::clusters(session, namespace, None),
         resources::machines(session, namespace, None),
-        crate::actions::patch::parsed_patches(session),
+        resources::patches(session, namespace),
     );
-    session.tell(io);
     let (clusters, machines, stored) = (clusters?, machines?, stored?);
     let all = input.patches(&session.namespace, &clusters, args.role)?;
     let mut report = Report {
@@ -64,11 +62,8 @@ pub async fn run(session: &Session, args: &ConfigPlanArgs, io: &mut Io<'_>) -> R
             &machines,
         ));
     }
-    predict(&mut report, all, stored, &machines);
-    match io.output {
-        Some(form) => output::document(io, form, &report)?,
-        None => io.out_lines(report.lines(session.format(io).width)),
-    }
+    predict(&mut report, all, patch::parse(stored, &clusters), &machines);
+    io.show(&report, report.lines(session.format(io).width))?;
     let is_refused = report
         .patches
         .iter()

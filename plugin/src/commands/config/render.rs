@@ -12,7 +12,6 @@ use crate::args::examples;
 use crate::git::local::{Manifests, Place};
 use crate::ui::error::{Error, exit};
 use crate::ui::io::{Env, Io};
-use crate::ui::output;
 use crate::view::config::base;
 
 /// Write each machine's complete Talos configuration from manifests, without contacting a cluster
@@ -35,7 +34,6 @@ pub struct RenderArgs {
 
 /// Writes files instead of printing, because the configurations contain the cluster's keys.
 pub async fn run(args: &RenderArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::DOCUMENTS, "config render")?;
     let objects = read(&args.filename, env, io).await?;
     let (
         audit,
@@ -83,9 +81,7 @@ pub async fn run(args: &RenderArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Er
         contents.push((path, text));
     }
     create_private(&contents)?;
-    if let Some(form) = io.output {
-        output::document(io, form, &json!({"files": files}))?;
-    }
+    io.document(&json!({"files": files}))?;
     io.note(&format!(
         "Wrote {} to {}. The files contain the cluster's keys, so do not commit them.",
         count(files.len(), "machine configuration"),

@@ -6,16 +6,19 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use ichor_api::TalosConfigPatch;
 use ichor_machine_config::Consent;
 use ichor_machine_config::{ParsedPatch, wait_for_boot};
+use ichor_text::abridged;
+use regex::Regex;
 use serde_json::Value;
 
 use self::editor::{Draft, opened_with};
 use crate::actions::patch;
+use crate::actions::start;
 use crate::actions::start::WithPatch;
+use crate::actions::write::Call;
 use crate::actions::write::content::{self, Content};
-use crate::actions::write::flow::Call;
+use crate::actions::write::flow::GatedWrite;
 use crate::actions::write::outcome::Ended;
 use crate::args::complete::complete_config_patch;
 use crate::args::examples;
@@ -26,7 +29,6 @@ use crate::client::session::Session;
 use crate::plan::write::Action;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
-use crate::ui::{interrupt, output};
 use crate::watch::wait;
 use crate::watch::work;
 
@@ -62,14 +64,13 @@ const ACTION: Action = Action::UpdatePatch;
 const READ_AT_MOST: u64 = 4 * 1024 * 1024;
 
 pub async fn run(session: &Session, args: &UpdatePatchArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::CHANGES, "update-patch")?;
-    crate::actions::write::flow::check_start(args.urgency.start, args.git.override_)?;
+    start::require_override(session, args.urgency.start)?;
     let update = Update {
         session,
         args,
         accepted: std::cell::OnceCell::new(),
     };
-    let before = if args.follow.watch && !session.is_dry() {
+    let before = if session.follows() {
         Some(patch::get(session, &args.name).await?)
     } else {
         None
@@ -85,20 +86,23 @@ pub async fn run(session: &Session, args: &UpdatePatchArgs, io: &mut Io<'_>) -> 
     let (Some(before), Some(text), exit::DONE) = (before, update.accepted.get(), code) else {
         return Ok(code);
     };
-    // A sync can substitute variables in the new text.
     let has_change = |object: &Value| {
         let live = content::text_of(object);
-        live == text || (text.contains("${") && live != before.spec.patch)
+        live == text || (live != before.spec.patch && is_substitution(live, text))
     };
     wait::for_sync(session, ACTION, &args.name, has_change, io).await?;
-    work::patches(
-        session,
-        &before.spec.cluster_ref.name,
-        [&*args.name],
-        true,
-        io,
-    )
-    .await
+    work::patches(session, &before.spec.cluster_ref.name, [&*args.name], io).await
+}
+
+/// Whether a sync can turn `template` into `live`, by substituting each `${VARIABLE}`.
+fn is_substitution(live: &str, template: &str) -> bool {
+    // The default of a variable can be another variable.
+    let Ok(variable) = Regex::new(r"\$\{([^{}]|\{[^{}]*\})*\}") else {
+        return false;
+    };
+    let literals: Vec<_> = variable.split(template).map(regex::escape).collect();
+    let pattern = format!("^{}$", literals.join(".*"));
+    Regex::new(&pattern).is_ok_and(|pattern| pattern.is_match(live))
 }
 
 struct Update<'a> {
@@ -134,46 +138,34 @@ impl Update<'_> {
             content => content,
         };
         let content = content.map_err(|wrong| wrong.refusal(&whence))?;
-        // If the content came from stdin, prompts cannot be answered.
         Ok(self.perform(&content, stdin, io).await?.code)
     }
 
     async fn perform(
         &self,
         content: &Content,
-        silent: bool,
+        is_piped: bool,
         io: &mut Io<'_>,
     ) -> Result<Ended, Error> {
-        let (silent, dry_run) = (silent || self.args.write.yes, self.session.is_dry());
-        let (name, asks) = (&self.args.name, !self.args.write.yes && !dry_run);
+        let (session, name) = (self.session, &self.args.name);
         let start = if self.args.urgency.start {
-            Some(
-                Box::pin(WithPatch::prepare(
-                    self.session,
-                    name,
-                    std::slice::from_ref(name),
-                    asks,
-                    io,
-                ))
-                .await?,
-            )
+            let prepared = WithPatch::prepare(session, name, std::slice::from_ref(name), io);
+            Some(Box::pin(prepared).await?)
         } else {
             None
         };
-        let mut call = Call {
+        let write = GatedWrite {
             start: start.as_ref(),
-            content: Some(content),
-            override_asked: self.args.git.override_,
-            silent,
-            interactive: io.is_interactive(),
-            ..Call::new(self.session, ACTION, &self.args.name)
+            ..GatedWrite::new(session, Call::UpdatePatch(content), name)
         };
-        if !silent && let Some(reach) = self.reach(&content.text).await {
+        if !is_piped
+            && !session.yes
+            && let Some(reach) = self.reach(&content.text).await
+        {
             io.note(&reach);
         }
-        let mut interrupt = std::pin::pin!(interrupt::pressed());
-        let ended = call.perform(io, interrupt.as_mut()).await?;
-        if ended.completed {
+        let ended = write.perform(io).await?;
+        if ended.written.is_some() {
             self.accepted.get_or_init(|| content.text.clone());
         }
         Ok(ended)
@@ -181,9 +173,8 @@ impl Update<'_> {
 
     /// Describes the machines that the patch would target with this text, if they can be read.
     async fn reach(&self, text: &str) -> Option<String> {
-        let (kind, name) = (ACTION.kind(), &self.args.name);
-        let object = resources::object(self.session, ACTION.resource(), kind, name).await;
-        let mut patch: TalosConfigPatch = serde_json::from_value(object.ok()?).ok()?;
+        let name = &self.args.name;
+        let mut patch = patch::get(self.session, name).await.ok()?;
         text.clone_into(&mut patch.spec.patch);
         patch.status = None;
         let said = ParsedPatch::new(patch);
@@ -194,10 +185,6 @@ impl Update<'_> {
             .iter()
             .filter(|m| m.spec.approved && said.reaches(m));
         let names: Vec<&str> = reached.map(|m| name_of(&m.metadata)).collect();
-        let more = match names.len().saturating_sub(10) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
         let when = if wait_for_boot(said.entries.as_ref().ok()?) {
             "Some settings take effect only after a reboot"
         } else {
@@ -206,8 +193,8 @@ impl Update<'_> {
         Some(match &names[..] {
             [] => format!("TalosConfigPatch {name} targets no approved machines."),
             names => format!(
-                "TalosConfigPatch {name} targets {}{more}. {when}.",
-                names[..names.len().min(10)].join(", ")
+                "TalosConfigPatch {name} targets {}. {when}.",
+                abridged(names, 10)
             ),
         })
     }
@@ -216,9 +203,8 @@ impl Update<'_> {
     /// invalid content reopens the editor with the error, and the user's edits are never lost.
     async fn in_editor(&self, io: &mut Io<'_>) -> Result<u8, Error> {
         let name = &self.args.name;
-        let object = resources::object(self.session, ACTION.resource(), ACTION.kind(), name).await;
-        self.session.tell(io);
-        let object = object?;
+        let object =
+            resources::object(self.session, ACTION.resource(), ACTION.kind(), name).await?;
         let draft = Draft::new(self.session, name)?;
         let mut edit = Edit {
             shown: content::editable(&object),
@@ -290,7 +276,7 @@ impl Update<'_> {
             edit.comes_back(edited, said);
             return Ok(None);
         }
-        if ended.completed && !self.session.is_dry() {
+        if ended.written.is_some() && !self.session.is_dry() {
             draft.remove();
         } else {
             edit.comes_back(edited, String::new());
@@ -358,4 +344,22 @@ fn read(file: &Path) -> std::io::Result<Vec<u8>> {
         .take(READ_AT_MOST + 1)
         .read_to_end(&mut bytes)?;
     Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_substitution;
+
+    #[test]
+    fn only_the_variables_of_a_synced_patch_can_differ() {
+        let template = "a: {b: ${B:=${A}}}\nc: ${C}.local\n";
+        assert!(is_substitution("a: {b: 7}\nc: m1.local\n", template));
+        for another_edit in [
+            "a: {b: 7}\nc: m1-local\n",
+            "a: {b: 7}\nc: m1.local\nd: 1\n",
+            "c: m1.local\n",
+        ] {
+            assert!(!is_substitution(another_edit, template), "{another_edit}");
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::future::{OptionFuture, join_all};
 use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_diagnosis::election::vacant_since;
 use ichor_diagnosis::reachability::is_cut_off;
@@ -18,7 +19,9 @@ use crate::client::session::Session;
 use crate::commands::doctor::checks::{
     Evidence, PausedSync, Seen, is_stopped_change, needs_credentials, stopped_changes,
 };
+use crate::plan::{advice, bases};
 use crate::ui::error::Request;
+use crate::ui::format::Format;
 
 #[derive(Deserialize)]
 struct Object {
@@ -32,19 +35,26 @@ pub(super) async fn gather(
     machines: &Seen<Vec<TalosMachine>>,
 ) -> Evidence {
     let reader = session.reader();
-    let (election, pods, mut without_status, operations) = tokio::join!(
+    let agent_pods = async {
+        let pods = pods(session, names::AGENT_NAMESPACE, "").await;
+        (nodes(session, &pods).await, pods)
+    };
+    let each = clusters.iter().flatten().flatten();
+    let each = each.map(|cluster| Box::pin(of_cluster(session, cluster, machines)));
+    let (election, (nodes, pods), patches, operations, tuppr, of_clusters) = tokio::join!(
         reader.get(names::AGENT_NAMESPACE, names::AGENT_APP),
-        pods(session, names::AGENT_NAMESPACE, ""),
+        agent_pods,
         unreported(session, "TalosConfigPatch", "talosconfigpatches"),
         unreported(session, "TalosOperation", "talosoperations"),
+        tuppr(session),
+        join_all(each),
     );
-    without_status.extend(operations);
     let mut evidence = Evidence {
-        nodes: nodes(session, &pods).await,
+        nodes,
         pods,
         election: election.ok().flatten(),
-        tuppr: tuppr(session).await,
-        without_status,
+        tuppr,
+        without_status: [patches, operations].concat(),
         ..Evidence::default()
     };
     if evidence
@@ -55,45 +65,12 @@ pub(super) async fn gather(
     {
         evidence.is_etcd_full = logs_no_space(session, &evidence.pods).await;
     }
-    for cluster in clusters.iter().flatten().flatten() {
-        let namespace = namespace_of(&cluster.metadata);
-        let name = resources::name_of(&cluster.metadata);
-        let mut own: Vec<_> = machines.iter().flatten().flatten().collect();
-        own.retain(|m| {
-            m.spec.approved
-                && namespace_of(&m.metadata) == namespace
-                && m.spec.cluster_ref.name == name
-        });
-        let mut secret = Box::pin(crate::plan::bases::audit(session, cluster, &own)).await;
-        if let Some(cause) = Box::pin(crate::plan::bases::unusable(session, cluster, &own)).await {
-            evidence
-                .unusable_bases
-                .insert((namespace.to_owned(), name.to_owned()), cause);
-            // A missing Secret is reported once, but one that lacks a role can also be stale.
-            secret.take_if(|secret| secret.audit.is_err());
-        }
-        evidence.bases.extend(secret);
-        let format = crate::ui::format::Format::plain(session.clock(), session.given.clone());
-        let changes = crate::plan::advice::cluster(
-            session,
-            namespace,
-            name,
-            &format,
-            is_stopped_change,
-            |found, group| stopped_changes(found, group, format.clock),
-        );
-        evidence.changes.extend(Box::pin(changes).await);
-        evidence
-            .paused_syncs
-            .extend(Box::pin(paused_syncs(session, cluster)).await);
-        let secret = &cluster.spec.talos.credentials_secret_ref.name;
-        if needs_credentials(cluster, session.clock())
-            && let Some(at) = last_write(session, namespace, secret).await
-        {
-            evidence
-                .secrets
-                .insert((namespace.to_owned(), secret.clone()), at);
-        }
+    for found in of_clusters {
+        evidence.unusable_bases.extend(found.unusable_bases);
+        evidence.bases.extend(found.bases);
+        evidence.changes.extend(found.changes);
+        evidence.paused_syncs.extend(found.paused_syncs);
+        evidence.secrets.extend(found.secrets);
     }
     if machines.iter().flatten().flatten().any(is_cut_off) {
         evidence.pod_subnets = pod_subnets(session).await.unwrap_or_default();
@@ -101,7 +78,58 @@ pub(super) async fn gather(
     evidence
 }
 
-async fn paused_syncs(session: &Session, cluster: &TalosCluster) -> Vec<PausedSync> {
+/// The evidence that concerns only `cluster`.
+async fn of_cluster(
+    session: &Session,
+    cluster: &TalosCluster,
+    machines: &Seen<Vec<TalosMachine>>,
+) -> Evidence {
+    let (namespace, name) = (
+        namespace_of(&cluster.metadata),
+        resources::name_of(&cluster.metadata),
+    );
+    let mut members: Vec<_> = machines.iter().flatten().flatten().collect();
+    members.retain(|m| {
+        m.spec.approved && namespace_of(&m.metadata) == namespace && m.spec.cluster_ref.name == name
+    });
+    let format = Format::plain(session.clock(), session.given.clone());
+    let secret = &cluster.spec.talos.credentials_secret_ref.name;
+    let is_needed = needs_credentials(cluster, session.clock());
+    let (base, unusable, changes, paused_syncs, written) = tokio::join!(
+        Box::pin(bases::audit(session, cluster, &members)),
+        Box::pin(bases::unusable(session, cluster, &members)),
+        Box::pin(advice::cluster(
+            session,
+            namespace,
+            name,
+            &format,
+            is_stopped_change,
+            |found, group| stopped_changes(found, group, format.clock)
+        )),
+        Box::pin(paused_syncs(session, cluster)),
+        OptionFuture::from(is_needed.then(|| last_write(session, namespace, secret))),
+    );
+    let key = |name: &str| (namespace.to_owned(), name.to_owned());
+    // A missing Secret is reported once, but one that lacks a role can also be stale.
+    let base = base.filter(|base| unusable.is_none() || base.audit.is_ok());
+    Evidence {
+        bases: base.into_iter().collect(),
+        unusable_bases: unusable
+            .into_iter()
+            .map(|cause| (key(name), cause))
+            .collect(),
+        changes,
+        paused_syncs,
+        secrets: written
+            .flatten()
+            .into_iter()
+            .map(|at| (key(secret), at))
+            .collect(),
+        ..Evidence::default()
+    }
+}
+
+async fn paused_syncs(session: &Session, cluster: &TalosCluster) -> BTreeSet<PausedSync> {
     let mut all = overrides::read(session, cluster).await;
     if all.iter().any(|row| row.paused().next().is_some()) {
         // A failed lookup counts as not merged.
@@ -134,7 +162,7 @@ async fn logs_no_space(session: &Session, pods: &[Pod]) -> bool {
         let request = Request::one("get", "pods/log", names::AGENT_NAMESPACE, name);
         session.bounded(request, api.logs(name, &params)).await
     });
-    futures::future::join_all(logs)
+    join_all(logs)
         .await
         .iter()
         .flatten()
@@ -166,18 +194,16 @@ async fn nodes(session: &Session, pods: &[Pod]) -> Vec<Node> {
         .iter()
         .filter_map(|pod| pod.spec.as_ref()?.node_name.as_ref())
         .collect();
-    let mut nodes = Vec::new();
-    for name in names {
-        nodes.extend(
-            session
-                .reader()
-                .get_cluster::<Node>(name)
-                .await
-                .ok()
-                .flatten(),
-        );
-    }
-    nodes
+    let reader = session.reader();
+    let each = names
+        .into_iter()
+        .map(|name| reader.get_cluster::<Node>(name));
+    join_all(each)
+        .await
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect()
 }
 
 /// The objects of a kind that have no status.

@@ -19,15 +19,13 @@ pub(super) async fn gather(
     clusters: &Seen<Vec<TalosCluster>>,
 ) -> Vec<(HealthCheck, Access)> {
     let local = clusters.iter().flatten().flatten().filter(|c| c.is_local());
-    let mut found = Vec::new();
-    for check in local.flat_map(|cluster| &cluster.rollout().health_checks) {
+    let checks = local.flat_map(|cluster| &cluster.rollout().health_checks);
+    let each = checks.map(async |check| {
         let access = access(session, check).await;
-        found.push((
-            check.clone(),
-            access.unwrap_or_else(|error| Access::Unknown(error.to_string())),
-        ));
-    }
-    found
+        let access = access.unwrap_or_else(|error| Access::Unknown(error.to_string()));
+        (check.clone(), access)
+    });
+    futures::future::join_all(each).await
 }
 
 async fn access(session: &Session, check: &HealthCheck) -> Result<Access, Error> {

@@ -9,26 +9,26 @@ use ichor_text::shell::Command;
 use ichor_text::{abridged, printable};
 use ichor_upgrade::FactoryRepository;
 use ichor_upgrade::extensions::contains;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::entries::{self, Assignment};
 use super::names::{is_named, resolve};
 use super::{ExtensionsScope, Selection, from_factory};
 use crate::actions::upgrade;
-use crate::actions::write::flow::Call;
+use crate::actions::write::Call;
+use crate::actions::write::Targets;
+use crate::actions::write::flow::GatedWrite;
 use crate::actions::write::gather::Gathered;
 use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
 use crate::client::access;
 use crate::client::factory::{Factories, Factory, Schematic};
 use crate::client::resources::name_of;
 use crate::client::session::{DryRun, Session};
-use crate::git::Change;
 use crate::plan::upgrade::preview;
 use crate::plan::write::{Action, Reason, WritePlan, plan_write};
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::format::escaped;
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::watch::wait;
 
 /// Arguments of `extensions add` and `extensions remove`.
@@ -74,9 +74,8 @@ pub(super) async fn run(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     if session.dry_run == DryRun::Client {
-        output::only(io.output, &[], "extensions --dry-run=client")?;
+        io.require_format(&[], "extensions --dry-run=client")?;
     }
-    output::only(io.output, &output::CHANGES, "extensions")?;
     let factories = Factories {
         flag: args.scope.factory.as_deref(),
         env: &session.env,
@@ -89,7 +88,7 @@ pub(super) async fn run(
     let is_changed = groups.iter().any(Group::is_changed);
     if is_changed {
         check_hold(session, &selection, verb)?;
-        check_confirmable(args, io)?;
+        session.require_terminal(io)?;
     }
     if session.dry_run == DryRun::Client {
         let mut lines = Vec::new();
@@ -107,7 +106,7 @@ pub(super) async fn run(
     }
 
     if is_changed {
-        Box::pin(check_permission(session, &selection, args.git.override_)).await?;
+        Box::pin(check_permission(session, &selection)).await?;
     }
     let mut assignments = Vec::new();
     for group in &groups {
@@ -121,7 +120,10 @@ pub(super) async fn run(
             entries::LIMIT
         )));
     }
-    let (base, changes) = (change(old.installers()), [change(&installers)]);
+    let (base, changes) = (
+        upgrade::installers(old.installers()),
+        [upgrade::installers(&installers)],
+    );
     let notes = future_machines(old.installers(), &installers);
     let mut cluster = old.clone();
     cluster.spec.upgrades.get_or_insert_default().installers = installers;
@@ -129,49 +131,37 @@ pub(super) async fn run(
         io.note("No selected machine needs another schematic.");
         None
     } else {
-        // An entry can change without its schematic.
-        check_confirmable(args, io)?;
         let mut preview = preview(session, &cluster, factories).await?;
         preview.notes.extend(notes);
         Some(preview)
     };
     let name = name_of(&cluster.metadata);
-    let dry_run = session.dry_run == DryRun::Server;
+
     // Without a change, an override only opens the pull request that an earlier one could not.
     let mut overrides = cluster.status.iter().flat_map(|status| &status.overrides);
     let was_overridden = overrides.any(|record| record.kind == Action::Extensions.kind());
-    let call = Call {
-        versions: &changes,
+    let call = Call::Extensions(Targets {
+        fields: &changes,
         base: Some(&base),
+    });
+    let write = GatedWrite {
         summary: &summary(verb, args, &groups),
-        silent: args.write.yes,
-        override_asked: args.git.override_ && (preview.is_some() || was_overridden),
-        ..Call::new(session, Action::Extensions, name)
+        overridden: session.overridden && (preview.is_some() || was_overridden),
+        ..GatedWrite::new(session, call, name)
     };
-    let code = Box::pin(upgrade::submit(call, preview.as_ref(), args.queue, io)).await?;
-    if code == exit::DONE && !dry_run && args.follow.watch {
-        io.lines_to_stderr = io.output.is_some();
+    let code = upgrade::submit(write, preview.as_ref(), args.queue, io).await?;
+    if code == exit::DONE && session.follows() {
         let has_change = |object: &Value| preview.is_none() || changes[0].is_made(object);
         wait::for_sync(session, Action::Extensions, name, has_change, io).await?;
         return Box::pin(crate::watch::upgrade::run(session, name, &[], io)).await;
     }
-    if code == exit::DONE && !dry_run && preview.is_some_and(|p| !p.plan.is_up_to_date()) {
+    if code == exit::DONE && !session.is_dry() && preview.is_some_and(|p| !p.plan.is_up_to_date()) {
         io.hint(
             "To watch the installation, once the cluster has the change:",
             ichor("upgrade", name).words("-w"),
         );
     }
     Ok(code)
-}
-
-/// Fails if the change needs a prompt that cannot be shown.
-fn check_confirmable(args: &ExtensionsArgs, io: &Io<'_>) -> Result<(), Error> {
-    if args.write.skips_prompts() || io.is_interactive() {
-        return Ok(());
-    }
-    Err(Error::usage(
-        "changing extensions reboots machines and requires confirmation, but there is no terminal. To skip the prompt, add --yes",
-    ))
 }
 
 /// A new installer ends a hold, which would also restart the upgrade that was canceled or rolled back.
@@ -210,13 +200,9 @@ fn check_hold(session: &Session, selection: &Selection, verb: Verb<'_>) -> Resul
 }
 
 /// Admission would refuse the write only after the upload and the prompt.
-async fn check_permission(
-    session: &Session,
-    selection: &Selection,
-    overridden: bool,
-) -> Result<(), Error> {
+async fn check_permission(session: &Session, selection: &Selection) -> Result<(), Error> {
     let (action, name) = (Action::Extensions, name_of(&selection.cluster.metadata));
-    if !overridden && selection.cluster.spec.gitops.is_some() {
+    if !session.overridden && selection.cluster.spec.gitops.is_some() {
         let gathered = Gathered::read(session, action, name, false).await?;
         match plan_write(&gathered.snapshot(action, None, false)) {
             WritePlan::Refused {
@@ -260,13 +246,6 @@ fn future_machines(old: &[InstallerChoice], new: &[InstallerChoice]) -> Vec<Stri
         .into_iter()
         .map(str::to_owned)
         .collect()
-}
-
-fn change(installers: &[InstallerChoice]) -> Change {
-    Change {
-        path: &["spec", "upgrades", "installers"],
-        value: json!(installers),
-    }
 }
 
 /// Reads the schematic of each repository. `repositories` has one item for each selected machine.

@@ -15,9 +15,7 @@ use crate::client::factory::Factories;
 use crate::client::resources::name_of;
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::ui::table::Table;
 
 /// How many machines a row names without `-o wide`.
@@ -49,7 +47,6 @@ pub(super) async fn run(
     available: bool,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(io.output, &output::TABLES, "extensions list")?;
     let selection = Selection::read(session, scope).await?;
     if available {
         let flag = scope.factory.as_deref();
@@ -74,15 +71,10 @@ pub(super) async fn run(
             extensions: states(&selection.cluster, machine),
         })
         .collect();
-    if let Some(form @ (Output::Json | Output::Yaml)) = io.output {
-        output::document(io, form, &all)?;
+    if io.document(&all)? {
         return Ok(exit::DONE);
     }
-    let shown = if io.output.is_some() {
-        usize::MAX
-    } else {
-        SHOWN
-    };
+    let shown = if io.is_wide() { usize::MAX } else { SHOWN };
     let (mut rows, mut unknown) = (BTreeMap::<_, Vec<&str>>::new(), Vec::<&str>::new());
     for listed in &all {
         unknown.extend(listed.extensions.is_none().then_some(listed.machine));
@@ -157,14 +149,18 @@ async fn offered(
     let factory = factories.of(from_factory(&repository, machine)?.factory)?;
     let mut offered = factory.extensions(&version).await?;
     offered.sort_by(|a, b| a.name.cmp(&b.name));
-    if let Some(form @ (Output::Json | Output::Yaml)) = io.output {
-        return output::document(io, form, &offered);
+    if io.document(&offered)? {
+        return Ok(());
     }
     io.note(&format!(
         "{} offers these extensions for Talos {version}:",
         factory.url
     ));
-    let mut table = Table::new(["NAME"].into_iter().chain(io.output.map(|_| "DESCRIPTION")));
+    let mut table = Table::new(
+        ["NAME"]
+            .into_iter()
+            .chain(io.is_wide().then_some("DESCRIPTION")),
+    );
     for extension in offered {
         let summary = extension
             .description
@@ -175,7 +171,7 @@ async fn offered(
         table.row(
             [extension.name]
                 .into_iter()
-                .chain(io.output.map(|_| summary)),
+                .chain(io.is_wide().then_some(summary)),
         );
     }
     io.out_lines(table.lines());

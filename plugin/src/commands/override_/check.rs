@@ -12,7 +12,6 @@ use crate::client::session::Session;
 use crate::client::tracking;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
-use crate::ui::output;
 
 /// Explains how overrides behave while no agent is running.
 const WHEN_THE_AGENT_IS_DOWN: &str = "If no Ichor agent is running, updates with override still work but are recorded only in the API server's audit log, and deletions of machines and clusters are rejected.";
@@ -46,21 +45,17 @@ struct Checked {
 
 /// Runs `override check`. Exits with 0 if the caller may override, and with 3 otherwise.
 pub async fn run(session: &Session, object: Option<&Object>, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::DOCUMENTS, "override check")?;
     let object = futures::future::OptionFuture::from(
         object.map(|own| crate::client::target::declared(session, own)),
     )
     .await;
-    let checked = check(session, object.as_ref()).await;
-    session.tell(io);
-    let (checked, review) = checked?;
+    let (checked, review) = check(session, object.as_ref()).await?;
     let code = if checked.may {
         exit::DONE
     } else {
         exit::REFUSED
     };
-    if let Some(form) = io.output {
-        output::document(io, form, &checked)?;
+    if io.document(&checked)? {
         return Ok(code);
     }
     let namespace = &session.namespace;
@@ -143,7 +138,7 @@ async fn check(
         None => None,
     };
     let review = access::override_of(session, resource, &name);
-    let may = access::may(session, &review).await?;
+
     let verbs: &[_] = match resource {
         "talosmachines"
             if gathered
@@ -155,12 +150,15 @@ async fn check(
         "talosclusters" => &["patch"],
         _ => &["patch", "delete"],
     };
-    let missing = access::missing(session, &review, verbs).await?;
+    let (may, missing, rules, actor) = tokio::join!(
+        access::may(session, &review),
+        access::missing(session, &review, verbs),
+        access::rules_for(session, &review),
+        access::actor(session),
+    );
+    let (may, missing) = (may?, missing?);
     // Listing the granting rules is best effort. The result does not depend on it.
-    let (through, incomplete) = access::rules_for(session, &review)
-        .await
-        .unwrap_or((Vec::new(), true));
-    let actor = access::actor(session).await;
+    let (through, incomplete) = rules.unwrap_or((Vec::new(), true));
     let revert = gathered.as_ref().map(|gathered| {
         let change = Change::Fields {
             paths: vec![match resource {

@@ -8,21 +8,18 @@ use crate::client::resources;
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
-use crate::ui::output;
 use crate::ui::table::Table;
 
 pub async fn run(session: &Session, all: bool, io: &mut Io<'_>) -> Result<u8, Error> {
-    output::only(io.output, &output::DOCUMENTS, "override list")?;
     let namespace = (!all).then(|| session.namespace.clone());
     let clusters = resources::clusters(session, namespace.as_deref(), None).await;
-    session.tell(io);
     let mut listed = Vec::new();
     let clusters = clusters?;
     for cluster in &clusters {
         let mut rows = Box::pin(overrides::read(session, cluster)).await;
         let found = Box::pin(overrides::add_pull_requests(
             session,
-            io.is_interactive(),
+            session.interactive,
             cluster,
             &mut rows,
         ))
@@ -36,8 +33,7 @@ pub async fn run(session: &Session, all: bool, io: &mut Io<'_>) -> Result<u8, Er
         listed.extend(rows);
     }
     listed.sort_by_key(|row| std::cmp::Reverse(row.time.0));
-    if let Some(form) = io.output {
-        output::document(io, form, &listed)?;
+    if io.document(&listed)? {
         return Ok(exit::DONE);
     }
     if listed.is_empty() {

@@ -11,14 +11,15 @@ use ichor_text::printable;
 use ichor_text::shell::Command;
 use serde_json::json;
 
-use crate::actions::gated::{self, Batch};
-use crate::actions::write::flow::Call;
+use crate::actions::join;
+use crate::actions::write::Call;
+use crate::actions::write::Joining;
+use crate::actions::write::flow::GatedWrite;
 use crate::client::access;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::tracking::is_in_git;
 use crate::plan::replace::in_maintenance;
-use crate::plan::write::Action;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::watch::wait::{self, admitted};
@@ -84,7 +85,6 @@ pub(super) async fn can_join(
         wait::for_machine(session, name, TIMEOUT, |m| m.rejoin_check(&token).cloned()).await;
     // A leftover annotation is harmless: the agent checks each token once.
     let _ = annotate(session, machine, None).await;
-    session.tell(io);
     match result? {
         Some(check) if check.passed => {
             if !check.message.is_empty() {
@@ -121,15 +121,24 @@ pub(super) async fn permissions(
     old: &str,
     with: Option<&str>,
 ) -> Result<(), Error> {
-    Call::new(session, Action::DeleteMachine, old)
+    GatedWrite::new(session, Call::DeleteMachine, old)
         .preflight()
         .await?;
     if let Some(with) = with {
-        return gated::preflight(
-            session,
-            Batch::new(Action::Approve, &[with.to_owned()], true),
-        )
-        .await;
+        let new = resources::find_machine(session, with).await?;
+        // A machine that has not booted yet will need its fingerprint too.
+        let fingerprint = new
+            .maintenance()
+            .map_or("unknown", |seen| &seen.fingerprint);
+        let may_join = new.maintenance().is_some()
+            || (new.identity().node_id.is_none() && new.spec.join.is_none());
+        let joins = may_join && join::configuring_cluster(session, &new).await.is_some();
+        let joining = joins.then_some(Joining {
+            fingerprint,
+            member: None,
+        });
+        let approval = GatedWrite::new(session, Call::Approve(joining), name_of(&new.metadata));
+        return approval.preflight().await;
     }
     let join = access::needs(session, "talosmachines", old, &["patch", "approve"]);
     access::preflight(session, &join).await

@@ -81,7 +81,7 @@ pub(super) async fn parts(session: &Session, namespace: Option<&str>) -> Result<
 async fn versions(session: &Session) -> Result<Content, Error> {
     let mut out = Vec::new();
     let mut io = Io::new(&mut out, std::io::sink(), std::io::empty());
-    io.output = Some(Output::Json);
+    io.select_format(Some(Output::Json), false);
     version::run(session, &mut io).await?;
     drop(io);
     Ok(Content::Objects(

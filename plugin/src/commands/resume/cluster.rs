@@ -9,29 +9,22 @@ use ichor_diagnosis::holds::{Hold, HoldKind, Holder, release};
 use ichor_text::printable;
 use ichor_text::shell::Command;
 
-use super::ResumeArgs;
 use crate::actions::audit;
 use crate::actions::pause::{Route, route, set_paused};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::plan::write::Action;
+use crate::ui::consent::Consent;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 
 /// Releasing a hold does not also resume rollouts that a user has stopped.
-pub async fn run(
-    session: &Session,
-    cluster: &TalosCluster,
-    args: &ResumeArgs,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
-    session.tell(io);
-    let (name, yes) = (name_of(&cluster.metadata), args.write.skips_prompts());
+pub async fn run(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) -> Result<u8, Error> {
+    let name = name_of(&cluster.metadata);
     let (of_work, of_rollouts): (Vec<_>, Vec<_>) = (Holder::Cluster(cluster).holds().into_iter())
         .partition(|hold| matches!(hold.kind, HoldKind::Restore | HoldKind::Migration));
     let is_stopped = cluster.rollout().paused || !of_rollouts.is_empty();
     if !of_work.is_empty() {
-        Box::pin(release_work(session, cluster, &of_work, yes, io)).await?;
+        Box::pin(release_work(session, cluster, &of_work, io)).await?;
         let line = format!("TalosCluster {name} resumed.");
         audit::done(session, "resume", cluster, &line, io).await?;
         if is_stopped {
@@ -40,8 +33,8 @@ pub async fn run(
         return Ok(exit::DONE);
     }
     // Releasing a hold alone changes nothing that Git defines.
-    let overridden = args.git.override_ && (cluster.rollout().paused || !is_stopped);
-    let route = route(session, cluster, Action::Resume, overridden).await?;
+    let overridden = session.overridden && (cluster.rollout().paused || !is_stopped);
+    let route = route(session, cluster, false, overridden).await?;
     if !is_stopped && route == Route::Direct {
         return Err(Error::failed(format!(
             "TalosCluster {name} is not paused and has no held work to resume"
@@ -59,15 +52,15 @@ pub async fn run(
         ));
     }
     if !of_rollouts.is_empty() {
-        if !yes && io.is_interactive() {
+        if session.asks(io) {
             for warning in findings::obstacles(cluster, session.clock()) {
                 io.note(&warning);
             }
-            io.require("Continue?")?;
         }
+        session.obtain(Consent::Optional("Continue?"), io)?;
         resources::patch(session, cluster, release(&of_rollouts)).await?;
     }
-    set_paused(session, cluster, Action::Resume, route, io).await
+    set_paused(session, cluster, false, route, io).await
 }
 
 /// Lists the work that `holds` stop, asks for confirmation, and releases the holds.
@@ -75,7 +68,6 @@ async fn release_work(
     session: &Session,
     cluster: &TalosCluster,
     holds: &[Hold],
-    yes: bool,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
     let name = name_of(&cluster.metadata);
@@ -91,21 +83,15 @@ async fn release_work(
         &session.here(),
     ));
     io.note(&lines.join("\n"));
-    match restore {
-        _ if yes => {}
-        None if io.is_interactive() => io.require("Continue?")?,
-        Some(_) if !io.in_is_terminal => {
-            return Err(Error::usage(
-                "the held work was not resumed: confirmation needs a terminal. To resume it without a prompt, add --yes",
-            ));
-        }
-        Some(_) if io.ask(&format!("Type {name} to resume: ")).as_deref() != Some(name) => {
-            return Err(Error::failed("not confirmed: the work remains held"));
-        }
-        _ => {}
-    }
+    let typed = Consent::Typed {
+        warning: "The held work will start.",
+        word: name,
+    };
+    session.obtain(
+        restore.map_or(Consent::Optional("Continue?"), |_| typed),
+        io,
+    )?;
     let current = resources::patch(session, cluster, release(holds)).await?;
-    session.tell(io);
     if current.restore_hold().is_some() && current.restore_hold() != cluster.restore_hold() {
         return Err(Error::failed(format!(
             "TalosCluster {name} was not resumed: the cause of the hold has changed"

@@ -10,6 +10,7 @@ use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
+use crate::ui::consent::Consent;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 
@@ -18,7 +19,6 @@ pub async fn skip(
     session: &Session,
     operation: &TalosOperation,
     machines: &[TalosMachine],
-    may_ask: bool,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
     let names: Vec<_> = machines.iter().map(|m| name_of(&m.metadata)).collect();
@@ -26,18 +26,13 @@ pub async fn skip(
         findings::damage(m).is_some() || objects::has_not_recovered(operation, name_of(&m.metadata))
     };
     match machines.iter().find(is_damaged) {
-        Some(damaged) => confirm(session, damaged, &names, may_ask, io).await,
+        Some(damaged) => confirm(session, damaged, &names, io).await,
         None => Ok(()),
     }
 }
 
 /// Returns the name of the machine's cluster.
-pub async fn accept_loss(
-    session: &Session,
-    name: &str,
-    yes: bool,
-    io: &mut Io<'_>,
-) -> Result<String, Error> {
+pub async fn accept_loss(session: &Session, name: &str, io: &mut Io<'_>) -> Result<String, Error> {
     let machine = find(session, name).await?;
     let name = name_of(&machine.metadata);
     resources::check_agent(session, &machine.spec.cluster_ref.name).await?;
@@ -45,7 +40,7 @@ pub async fn accept_loss(
         return Err(Error::failed(format!("{name} has no loss to accept"))
             .hint("To see its state:", ichor("why", name)));
     };
-    confirm(session, &machine, &[name], !yes, io).await?;
+    confirm(session, &machine, &[name], io).await?;
     resources::patch(session, &machine, release([&hold])).await?;
     let line = format!("The loss of {name} is accepted, and no longer blocks other machines.");
     audit::done(session, "accept-loss", &machine, &line, io).await?;
@@ -56,7 +51,6 @@ async fn confirm(
     session: &Session,
     damaged: &TalosMachine,
     passed: &[&str],
-    may_ask: bool,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
     let (around, name) = (
@@ -82,8 +76,5 @@ async fn confirm(
         format!("Warning: {cause}.\n{next}. For safer choices:"),
         ichor("why", name),
     );
-    if may_ask && io.is_interactive() && !io.confirm("Continue anyway?") {
-        return Err(Error::declined());
-    }
-    Ok(())
+    session.obtain(Consent::Optional("Continue anyway?"), io)
 }

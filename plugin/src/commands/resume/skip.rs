@@ -21,7 +21,6 @@ pub async fn run(
     session: &Session,
     target: Option<&str>,
     skip: &[String],
-    yes: bool,
     io: &mut Io<'_>,
 ) -> Result<String, Error> {
     let mut machines = Vec::new();
@@ -65,14 +64,7 @@ pub async fn run(
             )));
         }
     };
-    Box::pin(crate::commands::resume::consent::skip(
-        session,
-        operation,
-        &machines,
-        !yes && io.output.is_none() && io.out_is_terminal,
-        io,
-    ))
-    .await?;
+    Box::pin(super::consent::skip(session, operation, &machines, io)).await?;
     add_to_list(session, operation, &skipped).await?;
     let name = name_of(&operation.metadata);
     let line = format!(

@@ -7,7 +7,6 @@ use crate::client::removed::became;
 use crate::client::resources;
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::removal;
@@ -20,26 +19,18 @@ pub async fn show(
     watch: bool,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    output::only(io.output, &output::TABLES, "status MACHINE")?;
+    io.require_format(&output::TABLES, "status MACHINE")?;
     let found = resources::find_machine(session, name).await;
     if found.as_ref().is_err_and(Error::is_missing)
         && let Some(became) = became(session, name).await
     {
-        session.tell(io);
-        report_removed(
-            session,
-            name,
-            format!("TalosMachine {name} no longer exists. {became}"),
-            io.output,
-            io,
-        )
-        .await?;
+        let message = format!("TalosMachine {name} no longer exists. {became}");
+        report_removed(session, name, message, io).await?;
         return Ok(exit::DONE);
     }
-    session.tell(io);
     let found = found?;
     if watch {
-        Box::pin(watch_machine(session, &found, io.output, io)).await?;
+        Box::pin(watch_machine(session, &found, io)).await?;
         return Ok(exit::DONE);
     }
     let (around, leaderless_since) = tokio::join!(
@@ -51,11 +42,9 @@ pub async fn show(
         leaderless_since,
         ..around.group(&found)
     };
-    match io.output {
-        Some(form @ (Output::Json | Output::Yaml)) => {
-            output::document(io, form, &removal::report(&found, &group, &format))?;
-        }
-        _ => io.out_lines(removal::lines(&found, &group, &format)),
-    }
+    io.show(
+        &removal::report(&found, &group, &format),
+        removal::lines(&found, &group, &format),
+    )?;
     Ok(exit::DONE)
 }

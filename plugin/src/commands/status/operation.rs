@@ -3,7 +3,6 @@
 use crate::client::resources;
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
-use crate::ui::format::Output;
 use crate::ui::io::Io;
 use crate::ui::output;
 use crate::view::operation::lines;
@@ -20,28 +19,22 @@ pub async fn status(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let mut operation = resources::operation(session, name).await?;
-    session.tell(io);
     let mut display = Display::default();
     display.has_all_rows = !watch;
-    let form = io.output.filter(|form| output::DOCUMENTS.contains(form));
     if !watch || operation.phase().is_over() {
         operation.metadata.managed_fields = None;
-        match form {
-            Some(form) => output::document(io, form, &operation)?,
-            None if io.output == Some(Output::Name) => output::name(io, &operation),
-            None => print(session, &operation, display, io).await,
+        if !io.document(&operation)? && !io.names([&operation]) {
+            print(session, &operation, display, io).await;
         }
         return Ok(exit::DONE);
     }
-    output::only(io.output, &output::TABLES, "status --watch")?;
+    io.require_format(&output::TABLES, "status --watch")?;
     crate::watch::operation::watch(session, &operation, io, |current, group, format| {
         let mut current = current.clone();
         current.metadata.managed_fields = None;
-        let frame = match form {
-            Some(form) => Frame::document(form, &current),
-            None => Frame::lines(lines(&mut display, &current, group, None, format))
-                .explaining(Topic::of(&current)),
-        };
+        let lines = lines(&mut display, &current, group, None, format);
+        let topic = Topic::of(&current).filter(|_| format.document.is_none());
+        let frame = Frame::of(format, &current, lines).explaining(topic);
         frame.ending(current.phase().is_over().then_some(exit::DONE))
     })
     .await?;

@@ -65,10 +65,7 @@ impl<'e> Editor<'e> {
             .value
             .as_ref()
             .map(|own| own["spec"]["patch"].clone());
-        let change = Change {
-            path: &["spec", "patch"],
-            value: text.unwrap_or_default(),
-        };
+        let change = Change::new(&["spec", "patch"], text.unwrap_or_default());
         if change.value.is_string() && build.found().is_some_and(|(_, own)| !change.is_made(own)) {
             build = self.set(&build, &change).await?;
         }

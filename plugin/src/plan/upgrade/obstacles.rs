@@ -29,21 +29,23 @@ use crate::client::session::Session;
 use crate::plan::snapshot::Snapshot;
 use crate::plan::upgrade::{Preview, SHOWN};
 use crate::plan::{Plan, gather};
-use crate::ui::error::ichor;
+use crate::ui::error::{Error, ichor};
 
 const REBOOTS: &str = "drains and the last worker";
 
 /// A read that fails becomes a note, because the plan must not prevent setting a corrected version.
-pub async fn check(session: &Session, preview: &mut Preview, cluster: &TalosCluster) {
+pub async fn check(
+    session: &Session,
+    preview: &mut Preview,
+    cluster: &TalosCluster,
+    snapshot: Result<Snapshot, Error>,
+    mut past: TalosHistoryStatus,
+) {
     let name = name_of(&cluster.metadata);
-    let (snapshot, mut past) = tokio::join!(
-        Snapshot::read(session, name),
-        resources::history(session, name)
-    );
     let mut unseen = BTreeSet::new();
     match snapshot {
-        Ok(mut snapshot) => {
-            snapshot.cluster = Some(cluster.clone());
+        Ok(snapshot) => {
+            let rebooted = rebooted(&preview.plan);
             let mut check = Check {
                 session,
                 cluster,
@@ -51,8 +53,11 @@ pub async fn check(session: &Session, preview: &mut Preview, cluster: &TalosClus
                 preview,
                 unseen: &mut unseen,
             };
-            Box::pin(check.start(&mut past)).await;
-            Box::pin(check.reboots()).await;
+            let ((), plans) = tokio::join!(
+                Box::pin(check.start(&mut past)),
+                Box::pin(plan_reboots(session, &snapshot, &rebooted))
+            );
+            Box::pin(check.reboots(&rebooted, plans)).await;
         }
         Err(error) => {
             unseen.insert(format!("what may block the upgrade: {error}"));
@@ -239,11 +244,8 @@ impl Check<'_> {
     }
 
     /// Finds the machines at whose reboot the upgrade would stop.
-    async fn reboots(&mut self) {
-        let (session, snapshot, plan) = (self.session, self.snapshot, &self.preview.plan);
-        let talos = plan.hops.iter().filter(|h| h.component == Component::Talos);
-        let names = talos.flat_map(|hop| &hop.machines).map(|m| &m.name);
-        let names: BTreeSet<_> = names.chain(&plan.staged_reboots).cloned().collect();
+    async fn reboots(&mut self, names: &BTreeSet<String>, plans: Vec<Result<Plan, Error>>) {
+        let (session, snapshot) = (self.session, self.snapshot);
         if names.is_empty() {
             return;
         }
@@ -265,22 +267,11 @@ impl Check<'_> {
         obstacles.extend(last_replicas.map(|problem| Obstacle::from(&Wait::Storage(problem))));
         self.preview.notes.extend(snapshot.storage_warnings());
 
-        let unfinished = snapshot.operations.iter().filter(|o| !o.phase().is_over());
-        let mut entries = unfinished.flat_map(TalosOperation::entries);
-        // The drain of that machine uses up the PodDisruptionBudgets for now.
-        if let Some(busy) = entries.find(|entry| entry.phase == OperationPhase::Running) {
+        if let Some(busy) = in_flight(snapshot) {
             self.unseen
-                .insert(format!("{REBOOTS}, while {} is being changed", busy.name));
+                .insert(format!("{REBOOTS}, while {busy} is being changed"));
             return;
         }
-        let rebooted = snapshot
-            .machines
-            .iter()
-            .filter(|m| names.contains(&name_of(&m.metadata)));
-        let each = stream::iter(rebooted)
-            .map(|machine| gather::plan_in(session, snapshot, machine, Some(&request)));
-        let each = each.buffered(gather::CONCURRENCY);
-        let plans: Vec<_> = each.take_until(sleep(gather::PATIENCE)).collect().await;
         let mut unseen = Vec::new();
         if let left @ 1.. = names.len() - plans.len() {
             let left = count(left, "machine");
@@ -302,6 +293,40 @@ impl Check<'_> {
         }
         self.unseen.extend(unseen);
     }
+}
+
+/// The machines that the upgrade reboots.
+fn rebooted(plan: &ichor_upgrade::Plan) -> BTreeSet<String> {
+    let talos = plan.hops.iter().filter(|h| h.component == Component::Talos);
+    let names = talos.flat_map(|hop| &hop.machines).map(|m| &m.name);
+    names.chain(&plan.staged_reboots).cloned().collect()
+}
+
+/// A machine whose drain uses up the PodDisruptionBudgets for now.
+fn in_flight(snapshot: &Snapshot) -> Option<&str> {
+    let unfinished = snapshot.operations.iter().filter(|o| !o.phase().is_over());
+    let mut entries = unfinished.flat_map(TalosOperation::entries);
+    Some(
+        &entries
+            .find(|entry| entry.phase == OperationPhase::Running)?
+            .name,
+    )
+}
+
+/// Plans the reboots of the machines `names`, as far as time permits.
+async fn plan_reboots(
+    session: &Session,
+    snapshot: &Snapshot,
+    names: &BTreeSet<String>,
+) -> Vec<Result<Plan, Error>> {
+    if in_flight(snapshot).is_some() {
+        return Vec::new();
+    }
+    let (request, machines) = (automatic(), snapshot.machines.iter());
+    let each = stream::iter(machines.filter(|m| names.contains(name_of(&m.metadata))))
+        .map(|machine| gather::plan_in(session, snapshot, machine, Some(&request)))
+        .buffered(gather::CONCURRENCY);
+    each.take_until(sleep(gather::PATIENCE)).collect().await
 }
 
 /// A reboot that the agent requests itself.

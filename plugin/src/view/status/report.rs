@@ -5,7 +5,7 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::TRANSITIONING;
 use ichor_api::operation::OperationPhase;
 use ichor_api::restore::HeldWork;
-use ichor_api::{Condition, MachineRole, TalosCluster, names};
+use ichor_api::{Condition, MachineRole, TalosCluster};
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::{Finding, Group, findings};
 use serde::Serialize;
@@ -130,17 +130,4 @@ fn cluster_report<'a>(group: &'a Group<'a>, clock: Clock) -> ClusterReport<'a> {
         not_wiped: status.map_or(&[], |s| &s.not_wiped),
         abandoned: status.map_or(&[], |s| &s.abandoned),
     }
-}
-
-/// `-o name`: the clusters, then their machines.
-pub fn name_lines(groups: &[Group<'_>]) -> Vec<String> {
-    let mut lines = Vec::new();
-    for group in groups {
-        let cluster = group.cluster.iter().map(|c| ("taloscluster", &c.metadata));
-        let machines = group.machines.iter().map(|m| ("talosmachine", &m.metadata));
-        for (kind, meta) in cluster.chain(machines) {
-            lines.push(format!("{kind}.{}/{}", names::GROUP, name_of(meta)));
-        }
-    }
-    lines
 }

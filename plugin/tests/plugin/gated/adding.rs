@@ -125,3 +125,20 @@ fn add_with_override_needs_the_verb_and_writes_before_it_proposes() {
     assert!(before_git.any(|step| step == CREATED), "{steps:?}");
     assert_eq!(setup.request().1, "[override] add TalosMachine default/m3");
 }
+
+#[test]
+fn add_needs_the_verb_approve_before_it_creates_a_machine_that_ichor_configures() {
+    let setup = Setup::new();
+    setup.patch_spec(
+        "tcl/demo",
+        json!({"talos": {"configSecretRef": {"name": "join"}}}),
+    );
+    setup.deny("approve");
+    let ran = setup.exits(3, &format!("{ADD} --of demo --yes"));
+    assert!(
+        ran.err.contains("cannot approve") && !created(&setup),
+        "{ran:?}"
+    );
+    setup.exits(0, &format!("{ADD} --of demo --no-approve"));
+    assert!(created(&setup));
+}

@@ -7,9 +7,10 @@ const QUESTION: &str = "[y/N]";
 #[test]
 fn override_is_offered_after_opening_a_pull_request() {
     let setup = Setup::new().declares().argocd();
-    let ran = setup.asked("approve m1", "y\ny");
+    let ran = setup.asked("approve m1", "y");
     assert_eq!(ran.code, 0, "{ran:?}");
-    for said in [QUESTION, "approve m1 --override", PAUSE] {
+    assert_eq!(ran.err.matches(QUESTION).count(), 1, "{}", ran.err);
+    for said in ["a sync will revert", "approve m1 --override", PAUSE] {
         assert!(ran.err.contains(said), "{}", ran.err);
     }
     assert!(setup.approved("m1"));

@@ -1,8 +1,7 @@
 //! Tests failures and interruptions at each step of a change.
 
-use kubectl_ichor::internal::write::Action;
 use kubectl_ichor::internal::{
-    Batch, ConnectionFlags, Io, Session, Timeout, kubeconfig, run_until,
+    Batch, Call, ConnectionFlags, Io, Session, Timeout, kubeconfig, run_until,
 };
 use serde_json::{Value, json};
 
@@ -198,10 +197,7 @@ fn broken_off(setup: &Setup, interrupt: impl Future<Output = ()>) -> (u8, String
     let (env, mut out, mut err) = (setup.env(), Vec::new(), Vec::new());
     let flags = ConnectionFlags::default();
     let names = ["m1".into(), "m2".into()];
-    let batch = Batch {
-        overridden: true,
-        ..Batch::new(Action::Approve, &names, false)
-    };
+    let batch = Batch::new(Call::Approve(None), &names);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -209,7 +205,7 @@ fn broken_off(setup: &Setup, interrupt: impl Future<Output = ()>) -> (u8, String
     let code = runtime.block_on(async {
         let resolved = kubeconfig::resolve(&flags, &env, false).await.unwrap();
         let mut session = Session::connect(resolved, Timeout::default(), 0).unwrap();
-        session.env = env.clone();
+        (session.env, session.overridden) = (env.clone(), true);
         let mut io = Io::new(&mut out, &mut err, std::io::empty());
         let mut interrupt = std::pin::pin!(interrupt);
         run_until(&session, batch, &mut io, interrupt.as_mut())

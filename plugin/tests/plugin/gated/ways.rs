@@ -91,8 +91,12 @@ fn override_checks_access_then_writes_then_proposes() {
         let steps = setup.steps();
         assert_eq!(steps[..3], [REVIEW, REVIEW, PATCH]);
         assert!(steps.len() > 3 && steps[3..].iter().all(|step| step.starts_with("git ")));
+        // The reviews are concurrent.
+        let mut reviews = setup.sent("accessreviews");
+        reviews
+            .sort_by_key(|review| review.body()["spec"]["resourceAttributes"]["verb"].to_string());
         assert_eq!(
-            setup.sent("accessreviews")[0].body()["spec"]["resourceAttributes"],
+            reviews[0].body()["spec"]["resourceAttributes"],
             json!({"verb": "override", "group": "ichor.maesh.dev", "resource": "talosmachines", "namespace": "default", "name": "m1"})
         );
         assert!(setup.approved("m1"));

@@ -87,6 +87,8 @@ enum Part {
     Machines(scale::Options),
     /// Compare the rollouts of 50 and 500 patches to 30 approved machines.
     Patches(scale::Options),
+    /// Count the round trips of each command, with 100 ms of latency and 5 and 200 machines.
+    Latency(scale::Options),
     /// Back up 100 MB and 1 GB, compared with a pipe through `zstd` and `age`.
     Backup,
     /// Admission reviews, and `override check` against `kubectl auth can-i`.
@@ -108,6 +110,7 @@ impl Part {
             Self::Idle,
             Self::Machines(scale::Options::default()),
             Self::Patches(scale::Options::default()),
+            Self::Latency(scale::Options::default()),
             Self::Backup,
             Self::Webhook,
         ]
@@ -127,6 +130,7 @@ impl Part {
             Self::Idle => removal::idle(size).await,
             Self::Machines(options) => Box::pin(scale::machines::run(options, size)).await,
             Self::Patches(options) => Box::pin(scale::patches::run(options, size)).await,
+            Self::Latency(options) => Box::pin(scale::latency::run(options, size)).await,
             Self::Backup => backup::run(size).await,
             Self::Webhook => webhook::run(size).await,
         }

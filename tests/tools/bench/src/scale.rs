@@ -5,6 +5,7 @@
 
 mod admission;
 mod cluster;
+pub mod latency;
 pub mod machines;
 mod meter;
 pub mod patches;
@@ -20,7 +21,7 @@ use self::meter::{Meter, Usage};
 use crate::Size;
 use crate::table::Row;
 
-/// Options of the benchmarks `machines` and `patches`.
+/// Options of the benchmarks `machines`, `patches` and `latency`.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Options {
     /// Numbers of approved machines, comma-separated. Three of the machines are control planes.

@@ -66,7 +66,7 @@ pub fn render(rows: &[Row]) -> String {
     for row in rows {
         let figure = |value: f64| match row.unit {
             _ if value.is_infinite() => "unfinished".to_owned(),
-            "" | "calls" => format!("{value:.0} {}", row.unit),
+            "" | "calls" | "trips" => format!("{value:.0} {}", row.unit),
             "cores" => format!("{value:.4} {}", row.unit),
             _ => format!("{value:.2} {}", row.unit),
         };

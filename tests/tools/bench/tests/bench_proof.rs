@@ -33,6 +33,7 @@ fn all_benchmarks_pass_their_own_checks() {
             "agent idle with 7 machines and 2 patches: resident memory",
             "waiting for a window: CPU",
             "leadership transitions",
+            "reboot --all --dry-run, in",
             "extra agent memory",
             "reviews per second",
         ],

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::join_all;
 use ichor_k8s::reader::{DirectReader, ReadError};
 use ichor_rules::drain::workloads::node_of;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
@@ -49,13 +50,15 @@ impl Recovery {
             let store = STORES.into_iter().find(|store| store.made(&volume))?;
             Some((store, handle(&volume).to_owned(), claim_name(&volume)))
         };
-        let all = reader.select(None, replicated).await?;
-        for store in STORES {
+        let served = STORES.map(async |store| reader.serves_group(&store.kind()).await);
+        let (all, served) = futures::join!(reader.select(None, replicated), join_all(served));
+        let all = all?;
+        for (store, is_served) in STORES.into_iter().zip(served) {
             let made = all.iter().filter(|(own, ..)| *own == store);
             let claims: Vec<_> = made
                 .map(|(_, handle, claim)| (handle.as_str(), claim.clone()))
                 .collect();
-            if claims.is_empty() && !reader.serves_group(&store.kind()).await? {
+            if claims.is_empty() && !is_served? {
                 continue;
             }
             match Box::pin(recovery.read_store(reader, store, &claims, scope)).await {

@@ -4,9 +4,10 @@ use ichor_api::{TalosConfigPatch, names};
 
 use super::source::Found;
 use super::{Run, decode};
-use crate::actions::audit::{self, GitOpsReport, GitResult, PullRequestReference};
+use crate::actions::audit::{self};
 use crate::actions::start;
 use crate::actions::undo::Done;
+use crate::actions::write::gitops;
 use crate::actions::write::gitops::declared;
 use crate::actions::write::refuse_unknown;
 use crate::client::access;
@@ -22,12 +23,12 @@ impl Run<'_> {
     ) -> Result<Done, Error> {
         let (session, scene) = (self.session, self.scene);
         let manifest = found.past.before.as_ref().map(declared);
-        let manifest = manifest.filter(|_| self.options.overridden && self.live.is_none());
+        let manifest = manifest.filter(|_| self.session.overridden && self.live.is_none());
         if let Some(manifest) = &manifest {
             refuse_unknown(manifest, &["spec"])?;
         }
         let created = manifest.as_ref().and_then(decode);
-        if self.options.overridden {
+        if self.session.overridden {
             start::require(session, "talosclusters", scene.name()).await?;
             access::preflight(
                 session,
@@ -35,12 +36,7 @@ impl Run<'_> {
             )
             .await?;
         }
-        scene.confirm(
-            session,
-            &format!("the deletion of patch {}", self.name),
-            self.options,
-            io,
-        )?;
+        scene.confirm(session, &format!("the deletion of patch {}", self.name), io)?;
         let mut live = self.live.cloned();
         if let Some(mut patch) = created.filter(|_| !session.is_dry()) {
             patch.metadata.namespace = Some(session.namespace.clone());
@@ -71,7 +67,6 @@ impl Run<'_> {
         self.scene.confirm(
             self.session,
             &format!("the last change of patch {}", self.name),
-            self.options,
             io,
         )?;
         self.propose(found, work, io).await
@@ -88,10 +83,6 @@ impl Run<'_> {
             .prepare(sources, object, work)
             .await
             .map_err(|error| self.git_error(&error))?;
-        if self.session.is_dry() {
-            io.out_verbatim(&prepared.patch);
-            return Ok(Done::default());
-        }
         let verb = if *work == Work::Remove {
             "delete"
         } else {
@@ -105,7 +96,7 @@ impl Run<'_> {
                 "Undoes commit {} for TalosConfigPatch `{}`.",
                 past.commit.id, object.name
             ),
-            overridden: self.options.overridden,
+            overridden: self.session.overridden,
         };
         let proposal = Proposal {
             prepared: &prepared,
@@ -114,24 +105,16 @@ impl Run<'_> {
             work,
             description: &description,
         };
-        let published = Box::pin(checkout.propose(proposal)).await;
-        let published = published.map_err(|error| {
+        let proposed = gitops::publish(self.session, checkout, proposal).await;
+        let proposed = proposed.map_err(|error| {
             Error::failed(format!("no pull request was opened: {error}")).note(error.next())
         })?;
-        io.out_lines([published.outcome.to_string()]);
-        prepared
-            .notes
-            .iter()
-            .chain(&published.warnings)
-            .for_each(|note| io.note(note));
+        let outcome = proposed.print(io);
+        io.out_lines(outcome.iter().map(ToString::to_string));
         let mut record = audit::record(self.session, "undo", &object.kind, &object.name).await;
-        record.pull_request = published.outcome.request().map(PullRequestReference::from);
-        let report = GitOpsReport {
-            git: Some(GitResult::from(&published.outcome)),
-            ..GitOpsReport::default()
-        };
+        record.add_outcome(outcome.as_ref());
         Ok(Done {
-            written: Some((record, report)),
+            written: Some(record),
             ..Done::default()
         })
     }

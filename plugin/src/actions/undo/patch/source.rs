@@ -26,7 +26,7 @@ pub struct Found {
 
 impl Run<'_> {
     /// `None` if the patch is not managed from Git.
-    pub(super) async fn source(&self, interactive: bool) -> Result<Option<Found>, Error> {
+    pub(super) async fn source(&self) -> Result<Option<Found>, Error> {
         let (session, scene) = (self.session, self.scene);
         let is_own = self.live.is_some() && !self.is_recreated();
         // A deleted patch has no owner. It probably came from the source of another patch or of its cluster.
@@ -62,7 +62,7 @@ impl Run<'_> {
                 ..gitops::object(&gathered)
             };
             let found = async {
-                let checkout = gitops::open(session, interactive, &gathered, &request).await?;
+                let checkout = gitops::open(session, &gathered, &request).await?;
                 let past = checkout
                     .last_change(&sources, &object, &synced(&gathered.owner))
                     .await?;

@@ -39,7 +39,7 @@ impl Run<'_> {
             notes,
             forecast,
         } = facts;
-        let (verb, object) = (self.call.action.verb(), gitops::object(&self.gathered));
+        let (verb, object) = (self.gated.action().verb(), gitops::object(&self.gathered));
         let live = &self.gathered.object;
         let cluster = escape(
             live["spec"]["clusterRef"]["name"]
@@ -56,7 +56,7 @@ impl Run<'_> {
                 "{user} proposes to {verb} {subject} in cluster {cluster}. The cluster does not change until this pull request is merged and synced."
             )
         };
-        let summary = Some(self.call.summary)
+        let summary = Some(self.gated.summary)
             .filter(|text| !text.is_empty())
             .map(|text| format!("- {}", escape(text)));
         let changes: Vec<_> = match work {
@@ -114,18 +114,18 @@ impl Run<'_> {
                 .collect(),
         };
         let _ = write!(body, "\n\n{}", crate::git::values_mark(&digests));
-        let step = match (self.call.action, edit) {
+        let step = match (self.gated.action(), edit) {
             (Action::Pause, _) => " (pause automatic rollouts)",
             (Action::Resume, _) => " (resume automatic rollouts)",
             (Action::Extensions, _) => " (system extensions)",
-            _ if self.call.is_undo => crate::git::UNDO,
+            _ if self.gated.is_undo => crate::git::UNDO,
             _ if overridden => "",
             (Action::DeleteMachine, Edit::AddAllowDelete) => " (1 of 2: allow deletion)",
             (Action::DeleteMachine, _) => " (2 of 2: delete the manifest)",
             _ => "",
         };
         Description {
-            is_undo: self.call.is_undo,
+            is_undo: self.gated.is_undo,
             verb,
             // The API server allows only DNS names for these objects and their namespaces.
             title: format!("{verb} {object}{step}"),
@@ -136,7 +136,7 @@ impl Run<'_> {
 
     /// With `--as`, the user name is that flag's value, so only the cluster's records have it.
     fn public_user(&self) -> String {
-        if self.call.session.given.impersonates() {
+        if self.gated.session.given.impersonates() {
             "The author, impersonating another Kubernetes user,".to_owned()
         } else {
             format!("User {}", escape(&self.actor))
@@ -152,7 +152,7 @@ impl Run<'_> {
             _ => "worker",
         };
         let targets = targets(&spec["target"]);
-        Some(match self.call.action {
+        Some(match self.gated.action() {
             Action::Approve => {
                 format!("Machine {name} is allowed to join cluster {cluster} as a {role}.")
             }
@@ -162,7 +162,7 @@ impl Run<'_> {
             Action::UpdatePatch => {
                 format!("Ichor updates the Talos configuration of {targets} in cluster {cluster}.")
             }
-            Action::Upgrade if self.call.is_undo => "The upgrade is canceled, and any upgraded machine has been asked to return. Merging ends the hold on automatic upgrades.".to_owned(),
+            Action::Upgrade if self.gated.is_undo => "The upgrade is canceled, and any upgraded machine has been asked to return. Merging ends the hold on automatic upgrades.".to_owned(),
 Action::Upgrade | Action::Extensions => return None,
             Action::Pause => format!(
                 "Automatic upgrades and reboots of cluster {cluster} start no further machine."

@@ -6,20 +6,24 @@ use ichor_gitops::forecast::{Forecast, InGit};
 
 use super::{Failed, Finished, Interrupt, Run, Written};
 use crate::actions::audit::GitResult;
+use crate::actions::write::Call;
 use crate::actions::write::failure;
 use crate::actions::write::words::is_deletion;
 use crate::client::tracking;
 use crate::plan::write::{Action, AfterWrite, Edit, WritePlan};
 use crate::ui::error::Error;
 use crate::ui::interrupt::Listening;
+use crate::ui::io::Io;
+
+const REMINDER: &str = "Warning: the sync is not paused. If it reverts the change, pause it as shown above and repeat the override.";
 
 impl Run<'_> {
     pub(super) fn overrides(&self) -> bool {
         !self.wanted.is_live && matches!(self.decide(), WritePlan::Override { .. })
     }
 
-    /// The warning to show before the write, if a sync is about to revert it.
-    pub fn imminent_revert(&self) -> Option<String> {
+    /// The forecast, if a sync is about to revert the override.
+    pub fn imminent_revert(&self) -> Option<Forecast> {
         // Reading Git would delay the write. A field that the cluster lacks is not in Git either.
         let in_git = match self
             .wanted
@@ -29,12 +33,27 @@ impl Run<'_> {
             .map(|change| change.read(&self.gathered.object))
         {
             Some(serde_json::Value::Null) => InGit::No,
-            _ if self.call.action == Action::UpdatePatch => InGit::Yes,
+            _ if self.gated.action() == Action::UpdatePatch => InGit::Yes,
             _ => InGit::Unknown,
         };
         let forecast = self.forecast(in_git);
-        (self.overrides() && !self.call.session.is_dry() && forecast.is_imminent())
-            .then(|| tracking::notice(self.call.session, &forecast, Forecast::notice))
+        (self.overrides() && !self.gated.session.is_dry() && forecast.is_imminent())
+            .then_some(forecast)
+    }
+
+    /// Warns of an imminent revert before the write. Returns whether the user has yet to accept that risk.
+    pub fn warn_of_imminent_revert(&mut self, io: &mut Io<'_>) -> bool {
+        // A document contains the forecast, and an approval has already shown it.
+        let is_wanted = io.is_text() && !matches!(self.gated.call, Call::ConfirmFingerprint(_));
+        if let Some(forecast) = self.imminent_revert().filter(|_| is_wanted) {
+            io.note(&tracking::notice(
+                self.gated.session,
+                &forecast,
+                Forecast::notice,
+            ));
+            self.has_warned = true;
+        }
+        self.has_warned && !self.gated.is_revert_accepted
     }
 
     /// Overrides the object by running `write`, then proposes the change. `write` does not start
@@ -56,19 +75,18 @@ impl Run<'_> {
         let request = match then {
             AfterWrite::Propose(request) => request,
             AfterWrite::LeavePatch { notice } => {
-                finished.report.git = Some(GitResult::Manual);
+                finished.record.gitops.git = Some(GitResult::Manual);
                 finished.note(&format!("{notice}."));
                 self.hand_over(&mut finished, None, None);
                 return Ok(finished);
             }
         };
         match unless(&mut interrupt, self.propose(request, true)).await {
-            Some(Ok(mut proposed)) => {
-                let forecast = proposed.forecast.take();
+            Some(Ok((proposed, forecast))) => {
                 finished.add_proposal(request.edit, proposed);
                 match forecast {
                     Some(forecast) => self.warn_of_revert(&mut finished, forecast),
-                    None if !is_deletion(self.call.action) => finished
+                    None if !is_deletion(self.gated.action()) => finished
                         .note("A sync of the latest Git revision will not revert the change."),
                     None => finished.note(&format!(
                         "A sync of the current revision will not recreate {}.",
@@ -77,12 +95,12 @@ impl Run<'_> {
                 }
             }
             Some(Err((why, patch))) => {
-                finished.report.git = Some(GitResult::from(&why));
+                finished.record.gitops.git = Some(GitResult::from(&why));
                 finished.note(&format!("No pull request was opened: {why}."));
                 finished.note(why.next());
                 if !why.is_permanent()
-                    && is_deletion(self.call.action)
-                    && !self.call.session.is_dry()
+                    && is_deletion(self.gated.action())
+                    && !self.gated.session.is_dry()
                 {
                     finished.note(&format!(
                         "You can run the command again while {} still exists in the cluster. Once it is gone, open the pull request manually.",
@@ -91,8 +109,8 @@ impl Run<'_> {
                 }
                 self.hand_over(&mut finished, patch, Some(request.edit));
             }
-            None if self.call.session.is_dry() => {
-                return Err(Box::new(Error::interrupted().into()));
+            None if self.gated.session.is_dry() => {
+                return Err(Error::interrupted().into());
             }
             None => {
                 self.hand_over(&mut finished, None, Some(request.edit));
@@ -112,17 +130,17 @@ impl Run<'_> {
         interrupt: &mut Interrupt<'_>,
         write: impl Future<Output = Result<(), Error>>,
     ) -> Result<Finished, Box<Failed>> {
-        let (call, session) = (self.call, self.call.session);
+        let (gated, session) = (self.gated, self.gated.session);
         let receipts = session.override_receipts();
         let Some(written) = unless(interrupt, write).await else {
             return Err(interrupted(format!(
                 "Interrupted: {} may or may not have been {}; no pull request was opened.\n{}",
                 self.object(),
                 self.words().written,
-                failure::retry_advice(session, call.action, call.name)
+                failure::retry_advice(session, gated.action(), gated.name)
             )));
         };
-        written.map_err(Failed::from)?;
+        written?;
         let mut finished = self.written(Written::Override);
         self.check_receipt(&mut finished, receipts);
         self.add_timing(&mut finished).await;
@@ -131,12 +149,12 @@ impl Run<'_> {
 
     /// Warns unless the webhook has confirmed an override since the session had `receipts`.
     pub(super) fn check_receipt(&self, finished: &mut Finished, receipts: usize) {
-        let (call, session) = (self.call, self.call.session);
-        if !call.session.is_dry() {
+        let (gated, session) = (self.gated, self.gated.session);
+        if !gated.session.is_dry() {
             // The webhook fails closed for this deletion, so an agent has seen any that succeeds.
             let confirmed =
-                call.action == Action::DeleteMachine || session.override_receipts() > receipts;
-            finished.report.agent_confirmed = Some(confirmed);
+                gated.action() == Action::DeleteMachine || session.override_receipts() > receipts;
+            finished.record.gitops.agent_confirmed = Some(confirmed);
             if !confirmed {
                 finished.note(&format!(
                     "Warning: no Ichor agent confirmed the override of {}. An override made while no agent is running is recorded only in the API server's audit log, not in Events or the override list. To check the agent:\n  kubectl ichor doctor{}",
@@ -149,29 +167,33 @@ impl Run<'_> {
 
     /// Gives the user the change that did not reach Git, and the revert warning.
     fn hand_over(&self, finished: &mut Finished, patch: Option<String>, edit: Option<Edit>) {
-        if self.call.session.is_dry() {
+        if self.gated.session.is_dry() {
             finished.patch = patch.or_else(|| Some(self.by_hand(edit)));
         } else {
             let saved = self.save(patch.as_deref(), edit);
             finished.note(&saved.message);
-            finished.report.saved_change = saved.path;
+            finished.record.gitops.saved_change = saved.path;
         }
         self.warn_of_revert(finished, self.forecast(InGit::Unknown));
     }
 
     fn warn_of_revert(&self, finished: &mut Finished, forecast: Forecast) {
-        finished.note(&tracking::notice(
-            self.call.session,
-            &forecast,
-            Forecast::notice,
-        ));
+        if self.has_warned && forecast.is_imminent() {
+            finished.note(REMINDER);
+        } else {
+            finished.note(&tracking::notice(
+                self.gated.session,
+                &forecast,
+                Forecast::notice,
+            ));
+        }
         if forecast.switches.iter().any(|switch| switch.is_paused) {
-            let list = format!("kubectl ichor override list{}", self.call.session.here());
+            let list = format!("kubectl ichor override list{}", self.gated.session.here());
             finished.note(&format!(
                 "After the merge, to see how to resume the sync:\n  {list}"
             ));
         }
-        finished.report.revert = Some(forecast);
+        finished.record.gitops.revert = Some(forecast);
     }
 }
 

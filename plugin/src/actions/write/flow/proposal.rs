@@ -7,22 +7,13 @@ use serde_json::{Value, json};
 
 use super::description::Facts;
 use super::{Finished, Run};
-use crate::actions::audit::{GitResult, PullRequestReference};
+use crate::actions::write::Call;
 use crate::actions::write::gather::Gathered;
+use crate::actions::write::gitops::Proposed;
 use crate::actions::write::unknown;
 use crate::actions::write::{Write, gitops};
-use crate::git::{Change, Error, Outcome, Prepared, Proposal, Work, patch_file};
+use crate::git::{Change, Error, Prepared, Proposal, Work, patch_file};
 use crate::plan::write::{self, Edit};
-
-/// A change that passed the build check.
-pub(super) struct Proposed {
-    /// `None` on a dry run, unless Git already contains the change.
-    pub outcome: Option<Outcome>,
-    pub patch: String,
-    pub notes: Vec<String>,
-    /// `None` if Git already contains the change.
-    pub forecast: Option<Forecast>,
-}
 
 /// The result of saving a change.
 pub(super) struct Saved {
@@ -36,12 +27,8 @@ impl Finished {
         for note in &proposed.notes {
             self.note(&printable(note));
         }
-        let outcome = proposed.outcome.as_ref();
-        self.record.pull_request = outcome
-            .and_then(Outcome::request)
-            .map(PullRequestReference::from);
-        self.report.git = outcome.map(GitResult::from);
-        self.patch = outcome.is_none().then_some(proposed.patch);
+        self.record.add_outcome(proposed.outcome.as_ref());
+        self.patch = proposed.outcome.is_none().then_some(proposed.patch);
         self.edit = Some(edit);
         self.proposal = proposed.outcome;
     }
@@ -58,7 +45,7 @@ impl Run<'_> {
                 in_git,
             },
         };
-        let session = self.call.session;
+        let session = self.gated.session;
         let (gathered, now) = (&self.gathered, session.clock().now);
         forecast(&gathered.subject, &change, &gathered.owner, now)
             .for_update(&gathered.object, &self.changed())
@@ -73,7 +60,8 @@ impl Run<'_> {
         object
     }
 
-    /// Opens the pull request. A dry run only prepares the change.
+    /// Opens the pull request. A dry run only prepares the change. There is no
+    /// forecast if Git already contains the change.
     ///
     /// # Errors
     /// The cause of the failure, and the patch if one was produced.
@@ -81,66 +69,56 @@ impl Run<'_> {
         &self,
         request: &write::PullRequest,
         overridden: bool,
-    ) -> Result<Proposed, (Error, Option<String>)> {
-        let (call, gathered) = (self.call, &self.gathered);
+    ) -> Result<(Proposed, Option<Forecast>), (Error, Option<String>)> {
+        let (gated, gathered) = (self.gated, &self.gathered);
         let opened;
         let checkout = if let Some(checkout) = &self.checkout {
             checkout
         } else {
-            opened = gitops::open(call.session, call.interactive, gathered, request)
+            opened = gitops::open(gated.session, gathered, request)
                 .await
                 .map_err(|error| (error, None))?;
             &opened
         };
         let (sources, object) = (gitops::sources(gathered, request), gitops::object(gathered));
-        let work = call
-            .restore
-            .cloned()
-            .unwrap_or_else(|| gitops::work(gathered, &self.wanted.write, request.edit));
+        let work = match gated.call {
+            Call::RestorePatch(_, work) => work.clone(),
+            _ => gitops::work(gathered, &self.wanted.write, request.edit),
+        };
         let prepared = checkout.prepare(&sources, &object, &work).await;
-        let prepared = prepared.map_err(|error| (error, None))?;
-        gitops::check_assumed_source(gathered, request, &self.wanted.write, &prepared)
-            .map_err(|error| (error, None))?;
-        self.check_synced(&prepared, overridden)
+        let mut prepared = prepared
+            .and_then(|prepared| {
+                gitops::check_assumed_source(gathered, request, &self.wanted.write, &prepared)?;
+                self.check_synced(&prepared, overridden).map(|()| prepared)
+            })
             .map_err(|error| (error, None))?;
         let forecast =
             (!prepared.patch.is_empty()).then(|| self.forecast(in_git(&prepared, &work)));
-        let mut notes = prepared.notes.clone();
-        notes.extend(self.drifted(&prepared, &work));
-        let outcome = if call.session.is_dry() {
-            prepared.patch.is_empty().then_some(Outcome::AlreadyInGit)
-        } else {
-            let facts = Facts {
-                edit: request.edit,
-                work: &work,
-                in_git: prepared.before.as_ref(),
-                overridden,
-                notes: &notes,
-                forecast: forecast.as_ref(),
-            };
-            let proposal = Proposal {
-                prepared: &prepared,
-                sources: &sources,
-                object: &object,
-                work: &work,
-                description: &Box::pin(self.description(facts)).await,
-            };
-            let published = Box::pin(checkout.propose(proposal)).await;
-            let published = published.map_err(|error| (error, Some(prepared.patch.clone())))?;
-            notes.extend(published.warnings);
-            Some(published.outcome)
+        prepared.notes.extend(self.drifted(&prepared, &work));
+        let facts = Facts {
+            edit: request.edit,
+            work: &work,
+            in_git: prepared.before.as_ref(),
+            overridden,
+            notes: &prepared.notes,
+            forecast: forecast.as_ref(),
         };
-        Ok(Proposed {
-            outcome,
-            patch: prepared.patch,
-            notes,
-            forecast,
-        })
+        let proposal = Proposal {
+            prepared: &prepared,
+            sources: &sources,
+            object: &object,
+            work: &work,
+            description: &Box::pin(self.description(facts)).await,
+        };
+        match gitops::publish(gated.session, checkout, proposal).await {
+            Ok(proposed) => Ok((proposed, forecast)),
+            Err(error) => Err((error, Some(prepared.patch))),
+        }
     }
 
     /// A value that was computed from the cluster's would undo a change that only Git has.
     fn check_synced(&self, prepared: &Prepared, overridden: bool) -> Result<(), Error> {
-        let (Some(base), Some(git)) = (self.call.base, &prepared.before) else {
+        let (Some(base), Some(git)) = (self.gated.call.base(), &prepared.before) else {
             return Ok(());
         };
         if prepared.patch.is_empty() {
@@ -262,7 +240,7 @@ impl Run<'_> {
             namespace, name, ..
         } = &self.gathered;
         let stem = format!("ichor-{verb}-{namespace}-{name}");
-        match patch_file::leave(&self.call.session.env, &stem, ending, &text) {
+        match patch_file::leave(&self.gated.session.env, &stem, ending, &text) {
             Ok(path) => Saved {
                 message: format!("Saved the change to {}.", path.display()),
                 path: Some(path.display().to_string()),

@@ -28,13 +28,15 @@ struct First {
     /// Whether the waits apply only to the settings that restart a service.
     is_gated: bool,
     unchecked: Vec<String>,
+    /// Whether no machine lacks a value.
+    is_finished: bool,
 }
 
 impl Run<'_> {
     pub(super) async fn add_timing(&self, finished: &mut Finished) {
-        let call = self.call;
+        let gated = self.gated;
         let (Action::UpdatePatch | Action::DeletePatch, Cluster::Found(cluster), true) =
-            (call.action, &self.gathered.cluster, call.override_asked)
+            (gated.action(), &self.gathered.cluster, gated.overridden)
         else {
             return;
         };
@@ -55,14 +57,17 @@ impl Run<'_> {
         let settle = settle_time(cluster, patches.as_deref().unwrap_or_default(), defaults);
         let settle = SignedDuration::try_from(settle).unwrap_or_default();
         let first = Box::pin(async { self.first(cluster, &patches?).await }).await;
-        let is_started = call.start.is_some_and(|start| start.marker().is_some());
-        let closed = ichor_schedule::window::check(cluster, call.session.clock().now).err();
+        let is_started = gated.start.is_some_and(|start| start.marker().is_some());
+        let closed = ichor_schedule::window::check(cluster, gated.session.clock().now).err();
         let first = first.unwrap_or_else(|error| First {
             waits: Vec::from_iter(closed.filter(|_| !is_started).map(Wait::Closed)),
             is_gated: true,
             unchecked: vec![format!("what may delay the change: {error}")],
             ..First::default()
         });
+        if first.is_finished && self.wanted.is_live {
+            return finished.note("No machine is waiting for the change.");
+        }
         let waits = first.waits.iter().map(Wait::to_string).chain(first.other);
         let waits = waits.collect::<Vec<_>>().join("; ");
         finished.note(&if !waits.is_empty() {
@@ -76,11 +81,11 @@ impl Run<'_> {
             let unless = format!("another patch changed in the last {settle:#}");
             format!("The first machine changes now, unless {unless}.")
         } else {
-            let skip = match call.action {
-                Action::DeletePatch if !call.session.is_dry() => format!(
+            let skip = match gated.action() {
+                Action::DeletePatch if !gated.session.is_dry() => format!(
                     ":\n  {}{}",
-                    ichor("start", format!("tcp/{}", call.name)),
-                    call.session.here()
+                    ichor("start", format!("tcp/{}", gated.name)),
+                    gated.session.here()
                 ),
                 _ => ", repeat the command with --start.".to_owned(),
             };
@@ -88,8 +93,8 @@ impl Run<'_> {
             format!("The first machine changes in {delay}. To start now{skip}")
         });
         if first.waits.iter().any(|w| matches!(w, Wait::Closed(_))) {
-            let here = call.session.given.at(&self.gathered.namespace);
-            let start = advice::start(&format!("tcp/{}", call.name), &here);
+            let here = gated.session.given.at(&self.gathered.namespace);
+            let start = advice::start(&format!("tcp/{}", gated.name), &here);
             finished.note(&start.lines().collect::<Vec<_>>().join("\n"));
         }
         for fact in first.unchecked {
@@ -97,34 +102,36 @@ impl Run<'_> {
         }
         let spec = serde_json::from_value(self.gathered.object["spec"].clone());
         let consent = spec.map(|spec| Consent::of(&spec)).unwrap_or_default();
-        if call.content.is_some_and(|new| {
-            machine_config::entries(&new.text, &consent)
+        if self.wanted.write.patch_text().is_some_and(|text| {
+            machine_config::entries(text, &consent)
                 .is_ok_and(|all| machine_config::wait_for_boot(&all))
         }) {
             finished.note("Some settings of the patch take effect only after a reboot, which this command does not start.");
         }
-        for warning in obstacles(cluster, call.session.clock()) {
+        for warning in obstacles(cluster, gated.session.clock()) {
             finished.note(&warning);
         }
     }
 
     /// The patches after the change, which a dry run has not stored.
     async fn patches(&self) -> Result<Vec<ParsedPatch>, Error> {
-        let call = self.call;
-        let stored = resources::patches(call.session, Some(&self.gathered.namespace)).await?;
+        let gated = self.gated;
+        let stored = resources::patches(gated.session, Some(&self.gathered.namespace)).await?;
         let changed = stored.into_iter().filter_map(|patch| {
-            if name_of(&patch.metadata) != call.name {
+            if name_of(&patch.metadata) != gated.name {
                 return Some(ParsedPatch::new(patch));
             }
-            let entries =
-                machine_config::preview_secret(&call.content?.text, &Consent::of(&patch.spec));
+            let entries = machine_config::preview_secret(
+                self.wanted.write.patch_text()?,
+                &Consent::of(&patch.spec),
+            );
             Some(ParsedPatch { patch, entries })
         });
         Ok(changed.collect())
     }
 
     async fn first(&self, cluster: &TalosCluster, patches: &[ParsedPatch]) -> Result<First, Error> {
-        let (session, clock) = (self.call.session, self.call.session.clock());
+        let (session, clock) = (self.gated.session, self.gated.session.clock());
         let snapshot = Snapshot::read(session, name_of(&cluster.metadata)).await?;
         let all = &snapshot.machines.iter().collect::<Vec<_>>();
         let patching = Patching {
@@ -143,7 +150,7 @@ impl Run<'_> {
                 ..First::default()
             };
             if queued.is_none() && !entries.is_empty() {
-                let start = self.call.start.and_then(|start| start.marker());
+                let start = self.gated.start.and_then(|start| start.marker());
                 let request = Request::Patch {
                     machine,
                     all,
@@ -175,6 +182,7 @@ impl Run<'_> {
             .next()
             .map(|m| format!("{} is not Ready", name_of(&m.metadata)));
         Ok(First {
+            is_finished: first.is_none() && unhealthy.is_none(),
             other: unhealthy.or(lock),
             ..first.unwrap_or_default()
         })

@@ -18,7 +18,7 @@ impl Run<'_> {
     pub(super) async fn upgrade_effect(&self, in_git: Option<&Value>) -> (String, String) {
         let gathered = &self.gathered;
         let mut before = gathered.object.clone();
-        for change in self.call.versions {
+        for change in self.wanted.write.changes() {
             let value = match change.read(in_git.unwrap_or(&gathered.object)) {
                 Value::Null if change.value.is_array() => Value::Array(Vec::new()),
                 value => value.clone(),
@@ -26,7 +26,7 @@ impl Run<'_> {
             Change { value, ..*change }.make(&mut before);
         }
         let machines = resources::machines(
-            self.call.session,
+            self.gated.session,
             Some(&gathered.namespace),
             Some(&gathered.name),
         )
@@ -60,8 +60,9 @@ impl Run<'_> {
             }
         }
         let changes_talos = self
-            .call
-            .versions
+            .wanted
+            .write
+            .changes()
             .iter()
             .any(|change| change.path[1] != "kubernetes");
         let impact = if changes_talos && !after.blockers.is_empty() {

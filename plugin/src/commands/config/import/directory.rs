@@ -17,7 +17,6 @@ use crate::actions::declare::{cluster_spec, machine_spec, namespace, object};
 use crate::commands::config::files::failure;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
-use crate::ui::output;
 
 /// The comments with which Renovate finds the versions, by the field above each.
 const RENOVATE: [(&str, &str); 2] = [
@@ -205,14 +204,12 @@ impl<'a> Directory<'a> {
             io.note(&printable(&format!("Added {patches} to {path}.")));
         }
         list(heading, commands.iter().map(ToString::to_string), io);
-        let Some(form) = io.output else {
-            return Ok(());
-        };
         let paths: Vec<_> = files
             .iter()
             .map(|(path, _)| path.to_string_lossy())
             .collect();
-        output::document(io, form, &json!({"files": paths, "unknown": gaps}))
+        io.document(&json!({"files": paths, "unknown": gaps}))
+            .map(drop)
     }
 }
 

@@ -1,0 +1,84 @@
+//! Plans a reboot or a shutdown, for `plan` and for the dry run of the command.
+
+use ichor_api::{TalosMachine, TalosOperation};
+use ichor_text::shell::Command;
+use serde::Serialize;
+
+use super::rollout::{RolloutPlan, plans};
+use super::selection::Selection;
+use super::snapshot::Snapshot;
+use super::{Plan, gather};
+use crate::client::session::Session;
+use crate::ui::error::Error;
+use crate::ui::error::exit;
+use crate::ui::format::Format;
+use crate::view::render;
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub enum Disruption {
+    One(Box<Plan>),
+    Rollout(Box<RolloutPlan>),
+}
+
+impl Disruption {
+    /// Plans `request`, which `selection` has made for `machines`.
+    pub async fn plan(
+        session: &Session,
+        selection: Selection<'_>,
+        machines: &[TalosMachine],
+        request: &TalosOperation,
+    ) -> Result<Self, Error> {
+        // A selection has the document of a rollout, even if only one machine matches.
+        if let (Selection::Names([_]), [machine]) = (selection, machines) {
+            let plan = gather::plan_for(session, machine, Some(request)).await?;
+            return Ok(Self::One(Box::new(plan)));
+        }
+        let snapshot = Snapshot::read(session, &request.spec.cluster_ref.name).await?;
+        let plans = plans(session, &snapshot, machines, request).await?;
+        let start = selection.append_to(Command::new("kubectl ichor reboot"));
+        let plan = RolloutPlan::new(
+            machines,
+            plans,
+            &snapshot,
+            start.words("-w"),
+            &session.here(),
+        );
+        Ok(Self::Rollout(Box::new(plan)))
+    }
+
+    /// The text for a dry run. The command that starts the work is left out, because it would lack
+    /// the flags of that run.
+    pub fn answer(&self, format: &Format) -> Vec<String> {
+        match self {
+            _ if self.exit_code() != exit::DONE => self.lines(format, false),
+            Self::One(plan) => render::answer(plan, format, false),
+            Self::Rollout(plan) => plan.answer(format, false),
+        }
+    }
+
+    pub fn lines(&self, format: &Format, wide: bool) -> Vec<String> {
+        match self {
+            Self::One(plan) => render::lines(plan, format, wide),
+            Self::Rollout(plan) => {
+                let next = plan.next.clone().lines();
+                plan.answer(format, wide).into_iter().chain(next).collect()
+            }
+        }
+    }
+
+    /// What the plan could not check.
+    pub fn unseen(&self) -> Vec<&String> {
+        match self {
+            Self::One(plan) => plan.unseen.iter().collect(),
+            Self::Rollout(plan) => plan.unseen.iter().collect(),
+        }
+    }
+
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::One(plan) => plan.exit_code(),
+            Self::Rollout(plan) => plan.exit_code(),
+        }
+    }
+}
