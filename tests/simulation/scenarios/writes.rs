@@ -186,9 +186,9 @@ fn start_and_resume_follow_the_work_that_they_release() {
 
 #[test]
 fn an_approval_is_followed_only_with_a_confirmed_fingerprint() {
-    with_workers(async |world| {
+    super::scenario(crate::world::Topology::Dedicated, async |world| {
         // An approved control plane would block other work until it joins.
-        for (name, code, is_approved) in [("cp-4", 2, false), ("worker-4", 4, true)] {
+        for (name, code, is_approved) in [("worker-4", 4, true), ("cp-4", 2, false)] {
             world.declare(name, false);
             clock::seconds(10).await;
             let arguments = ["approve", name, "-w"];
