@@ -1,6 +1,7 @@
 //! Parses the command line.
 
 pub mod completions;
+mod formats;
 pub mod help;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,7 @@
 //! Connects to the API server and the Image Factory, and reads and writes objects.
 
 pub mod access;
+pub mod consent;
 pub mod factory;
 pub mod flags;
 pub mod kinds;

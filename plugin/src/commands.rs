@@ -13,7 +13,6 @@ pub mod doctor;
 pub mod drain;
 pub mod export;
 pub mod extensions;
-mod formats;
 pub mod history;
 pub mod init;
 pub mod override_;

@@ -1,6 +1,5 @@
 //! The streams, output formats and errors. This layer sends no request.
 
-pub mod consent;
 pub mod error;
 pub mod format;
 pub mod interrupt;

@@ -15,7 +15,7 @@ use ichor_text::shell::Command;
 
 use crate::client::resources;
 use crate::client::session::Session;
-use crate::ui::consent::Consent;
+use crate::client::consent::Consent;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::view::config::base;

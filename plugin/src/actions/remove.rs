@@ -24,7 +24,7 @@ use crate::client::target::find;
 use crate::client::tracking::is_in_git;
 use crate::plan::write::Action;
 use crate::plan::{self, gather};
-use crate::ui::consent::Consent;
+use crate::client::consent::Consent;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::view::{removal, render};

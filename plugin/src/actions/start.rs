@@ -15,7 +15,7 @@ use kube::api::ObjectMeta;
 use crate::client::access;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::ui::consent::Consent;
+use crate::client::consent::Consent;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 

@@ -14,7 +14,7 @@ use super::audit::AuditRecord;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::ui::consent::Consent;
+use crate::client::consent::Consent;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
 use crate::view::undo::Report;

@@ -10,7 +10,7 @@ use crate::actions::write::flow::GatedWrite;
 use crate::git::Change;
 use crate::plan::upgrade::Preview;
 use crate::plan::write::Action;
-use crate::ui::consent::Consent;
+use crate::client::consent::Consent;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::ui::output;

@@ -30,7 +30,7 @@ use crate::plan::replace::{
     self, Step, check_pair, in_maintenance, is_dead, is_ready, is_spare, require_unmanaged,
     was_wiped,
 };
-use crate::ui::consent::Consent;
+use crate::client::consent::Consent;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;

@@ -29,7 +29,7 @@ use crate::client::kinds::{Kind, Named};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
-use crate::ui::consent::Consent;
+use crate::client::consent::Consent;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::watch::work;

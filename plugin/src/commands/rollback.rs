@@ -28,7 +28,7 @@ use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
 use crate::plan::selection::Selection;
-use crate::ui::consent::Consent;
+use crate::client::consent::Consent;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 

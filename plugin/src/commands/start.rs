@@ -24,7 +24,7 @@ use crate::client::kinds::Named;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
-use crate::ui::consent::Consent;
+use crate::client::consent::Consent;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
 use crate::watch::work;

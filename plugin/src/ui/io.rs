@@ -277,13 +277,13 @@ impl<'a> Io<'a> {
     }
 
     /// Asks a question whose default answer is no.
-    pub(super) fn confirm(&mut self, question: &str) -> bool {
+    pub(crate) fn confirm(&mut self, question: &str) -> bool {
         let answer = self.ask(&format!("{question} [y/N] "));
         answer.is_some_and(|a| matches!(a.to_ascii_lowercase().as_str(), "y" | "yes"))
     }
 
     /// Prompts on stderr and reads a line. Returns `None` at end of input or on an error.
-    pub(super) fn ask(&mut self, question: &str) -> Option<String> {
+    pub(crate) fn ask(&mut self, question: &str) -> Option<String> {
         self.write_err(question);
         let mut line = String::new();
         match self.input.read_line(&mut line) {

@@ -7,7 +7,7 @@ use super::{Operate, is_power_cycle, verb};
 use crate::client::resources::{self, name_of};
 use crate::plan::disruption::Disruption;
 use crate::plan::{gather, rollout, storage};
-use crate::ui::consent::Consent;
+use crate::client::consent::Consent;
 use crate::ui::error::{Error, exit};
 use crate::ui::format::escaped;
 use crate::ui::io::Io;

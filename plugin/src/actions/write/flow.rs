@@ -21,7 +21,7 @@ use crate::client::access;
 use crate::client::session::Session;
 use crate::git::{Checkout, Error as GitError, Outcome};
 use crate::plan::write::{Action, Edit, PullRequest, WritePlan, plan_write};
-use crate::ui::consent::Consent;
+use crate::client::consent::Consent;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::watch::wait::Attempts;

@@ -11,7 +11,7 @@ use crate::client::access;
 use crate::git::Outcome;
 use crate::plan::write::Action;
 use crate::plan::write::Edit;
-use crate::ui::consent::Consent;
+use crate::client::consent::Consent;
 use crate::ui::error::Error;
 use crate::ui::interrupt;
 use crate::ui::io::Io;

@@ -10,7 +10,7 @@ use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
-use crate::ui::consent::Consent;
+use crate::client::consent::Consent;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 

@@ -1,9 +1,9 @@
 //! The output formats that each command supports.
 
-use super::backup::BackupAction;
-use super::config::ConfigAction;
-use super::extensions::ExtensionsAction;
-use super::{Command, OverrideAction};
+use crate::commands::backup::BackupAction;
+use crate::commands::config::ConfigAction;
+use crate::commands::extensions::ExtensionsAction;
+use crate::commands::{Command, OverrideAction};
 use crate::ui::format::Output;
 use crate::ui::output::{ALL, CHANGES, DOCUMENTS, TABLES};
 
