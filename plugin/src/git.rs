@@ -28,7 +28,6 @@ mod tree;
 mod variables;
 
 use ichor_api::cluster::GitProvider;
-use ichor_k8s::json::text;
 use serde_json::Value;
 
 use crate::ui::io::Env;

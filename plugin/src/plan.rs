@@ -145,6 +145,14 @@ impl Plan {
         blocking
     }
 
+    /// Adds a `check` that waits. It decides the next step unless an earlier check blocks.
+    fn add_wait(&mut self, check: Check, next: Advice) {
+        self.checks.push(check);
+        if self.verdict == Verdict::Proceed {
+            (self.verdict, self.next) = (Verdict::Wait, Some(next));
+        }
+    }
+
     /// The condition reasons of the blocking checks.
     pub fn reasons(&self) -> Vec<Reason> {
         let blocking = self.blocking().into_iter();
@@ -170,4 +178,16 @@ fn exit_code(verdict: Verdict) -> u8 {
 fn highest(checks: &[Check]) -> Verdict {
     let verdicts = checks.iter().map(|c| c.verdict);
     verdicts.max().unwrap_or(Verdict::Proceed)
+}
+
+/// Groups the values by key, in the order in which the keys first appear.
+pub fn grouped<K: PartialEq, V>(pairs: impl IntoIterator<Item = (K, V)>) -> Vec<(K, Vec<V>)> {
+    let mut groups: Vec<(K, Vec<V>)> = Vec::new();
+    for (key, value) in pairs {
+        match groups.iter_mut().find(|(other, _)| *other == key) {
+            Some((_, values)) => values.push(value),
+            None => groups.push((key, vec![value])),
+        }
+    }
+    groups
 }

@@ -189,10 +189,8 @@ impl<'a> Watch<'a> {
         drop(listening);
         if let Some(topic) = last.topic {
             let explanation = topic.explain(session, &session.format(io)).await;
-            io.out_lines(without_causes_in(
-                &last.lines.unwrap_or_default(),
-                &explanation,
-            ));
+            let shown = last.lines.unwrap_or_default();
+            io.out_lines(without_causes_in(&shown, &explanation));
         }
         Ok(last.code.unwrap_or(exit::DONE))
     }

@@ -10,7 +10,7 @@ use ichor_text::{printable, shell};
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use super::process::{command, ended, said};
+use super::process::{ended, git_command, said};
 use super::remote::{Remote, names_host, redirected};
 use super::request::{Credential, REDIRECTS};
 use super::{Access, Error};
@@ -27,37 +27,20 @@ pub(super) struct Git {
     ssh: String,
 }
 
-/// Environment variables that would point git at a different repository.
-pub(super) const NOT_OURS: [&str; 6] = [
-    "GIT_DIR",
-    "GIT_WORK_TREE",
-    "GIT_INDEX_FILE",
-    "GIT_COMMON_DIR",
-    "GIT_OBJECT_DIRECTORY",
-    "GIT_PREFIX",
-];
-
 impl Git {
     /// Reads the user's relevant Git settings. `folder` must be outside any repository.
     pub async fn new(access: Access, folder: PathBuf) -> Result<Self, Error> {
-        let ssh = access
-            .env
-            .get("GIT_SSH_COMMAND")
-            .unwrap_or("ssh")
-            .to_owned();
+        let ssh = access.env.get("GIT_SSH_COMMAND").unwrap_or("ssh");
         let mut git = Self {
+            ssh: ssh.to_owned(),
             access,
             folder,
             hosts: Vec::new(),
             has_hooks_inside: false,
-            ssh,
         };
         let wanted = r"^(ichor\.host|core\.hookspath|core\.sshcommand)$";
-        let found = ended(
-            git.command(&["config", "--null", "--get-regexp", wanted]),
-            "",
-        )
-        .await?;
+        let config = git.command(&["config", "--null", "--get-regexp", wanted]);
+        let found = ended(config, "").await?;
         for entry in String::from_utf8_lossy(&found.stdout).split('\0') {
             let (key, value) = entry.split_once('\n').unwrap_or((entry, ""));
             match key {
@@ -76,21 +59,13 @@ impl Git {
     }
 
     fn command(&self, args: &[&str]) -> Command {
-        let Access {
-            env, interactive, ..
-        } = &self.access;
-        let mut git = command("git", env, &self.folder);
-        for variable in NOT_OURS {
-            git.env_remove(variable);
-        }
-        git.env("GIT_ALLOW_PROTOCOL", "https:ssh")
-            .env("GIT_LFS_SKIP_SMUDGE", "1")
-            .args(["-c", "core.symlinks=false", "-c", "submodule.recurse=false"])
+        let mut git = git_command(&self.access.env, &self.folder, "https:ssh");
+        git.args(["-c", "core.symlinks=false", "-c", "submodule.recurse=false"])
             .args(["-c", "maintenance.auto=false"]);
         if self.has_hooks_inside {
             git.args(["-c", "core.hooksPath=/dev/null"]);
         }
-        if !interactive {
+        if !self.access.interactive {
             // An empty GIT_ASKPASS also stops git from using core.askPass and SSH_ASKPASS.
             git.env("GIT_TERMINAL_PROMPT", "0")
                 .env("GIT_ASKPASS", "")
@@ -159,10 +134,7 @@ impl Checkout {
         branch: Option<&str>,
     ) -> Result<Self, Error> {
         let remote = Remote::parse(repository)?;
-        let temporary = crate::git::patch_file::temporary(&access.env);
-        let folder = tempfile::Builder::new()
-            .prefix("ichor-")
-            .tempdir_in(temporary)?;
+        let folder = super::patch_file::temporary_folder(&access.env)?;
         let git = Git::new(access, folder.path().to_owned()).await?;
         remote.check_known(&git.hosts)?;
         let credential = if remote.is_https() {
@@ -256,27 +228,22 @@ impl Checkout {
         // After a redirect, git would send `http.extraHeader` and the answer of a catch-all
         // credential helper to the new host. The second setting outranks the user's own for a URL.
         let for_url = format!("http.{}.followRedirects=false", self.remote.address());
-        let args = [
-            &["-c", "http.followRedirects=false", "-c", for_url.as_str()][..],
-            args,
-        ]
-        .concat();
-        let args = args.as_slice();
-        match &self.credential {
-            None => self.git.command(args),
-            // Use a credential helper scoped to this host, because a header would follow redirects.
-            // Pass the token in the environment, because other users can see arguments.
-            Some(credential) => {
-                let helper = format!("credential.https://{}.helper", self.remote.web_host());
-                let ours = "!f() { test \"$1\" = get && printf 'username=%s\\npassword=%s\\n' \"$ICHOR_USER\" \"$ICHOR_TOKEN\"; }; f";
-                // An empty value disables the user's own helpers.
-                let (none, ours) = (format!("{helper}="), format!("{helper}={ours}"));
-                let settings = ["-c", none.as_str(), "-c", ours.as_str()];
-                let mut git = self.git.command(&[&settings[..], args].concat());
-                credential.give(&mut git);
-                git
-            }
+        let mut settings = vec!["http.followRedirects=false".to_owned(), for_url];
+        // Use a credential helper scoped to this host, because a header would follow redirects.
+        // Pass the token in the environment, because other users can see arguments.
+        if self.credential.is_some() {
+            let helper = format!("credential.https://{}.helper", self.remote.web_host());
+            let ours = "!f() { test \"$1\" = get && printf 'username=%s\\npassword=%s\\n' \"$ICHOR_USER\" \"$ICHOR_TOKEN\"; }; f";
+            // An empty value disables the user's own helpers.
+            settings.extend([format!("{helper}="), format!("{helper}={ours}")]);
         }
+        let mut git = self.git.command(&[]);
+        git.args(settings.iter().flat_map(|setting| ["-c", setting]))
+            .args(args);
+        if let Some(credential) = &self.credential {
+            credential.give(&mut git);
+        }
+        git
     }
 
     /// Runs git, and returns its standard output and standard error.
@@ -339,30 +306,19 @@ impl Checkout {
             .map(drop)
     }
 
-    /// The staged change, in the format of `git apply`.
-    pub(super) async fn staged(&self) -> Result<String, Error> {
-        self.staged_since("HEAD").await
-    }
-
-    /// The difference between `commit` and the staged files.
+    /// The difference between `commit` and the staged files, in the format of `git apply`.
     pub(super) async fn staged_since(&self, commit: &str) -> Result<String, Error> {
+        let diff = ["diff", "--cached", "--src-prefix=a/", "--dst-prefix=b/"];
         let plain = ["--no-ext-diff", "--no-textconv", "--no-color"];
-        let prefixes = ["--src-prefix=a/", "--dst-prefix=b/"];
-        self.run(
-            &[
-                &["diff", "--cached"],
-                &plain[..],
-                &prefixes,
-                &[commit, "--"],
-            ]
-            .concat(),
-        )
-        .await
+        self.run(&[&diff[..], &plain, &[commit, "--"]].concat())
+            .await
     }
 
-    /// Discards the staged changes.
-    pub(super) async fn restore(&self) -> Result<(), Error> {
-        self.run(&["reset", "--quiet", "--hard"]).await.map(drop)
+    /// Checks out `commit`, and discards the staged changes.
+    pub(super) async fn reset(&self, commit: &str) -> Result<(), Error> {
+        self.run(&["reset", "--quiet", "--hard", commit, "--"])
+            .await?;
+        Ok(())
     }
 
     /// Lists the remote branches whose names start with `name`.
@@ -385,8 +341,7 @@ impl Checkout {
     }
 
     pub(super) async fn return_to(&self, state: &State) -> Result<(), Error> {
-        self.run(&["reset", "--quiet", "--hard", &state.commit])
-            .await?;
+        self.reset(&state.commit).await?;
         self.run(&["read-tree", "--reset", "-u", &state.tree])
             .await
             .map(drop)
@@ -401,8 +356,7 @@ impl Checkout {
             self.run(&["fetch", "--quiet", depth, "origin", &branch, &deployed])
                 .await?;
             if let Ok(fork) = self.run(&["merge-base", base, "FETCH_HEAD"]).await {
-                self.run(&["reset", "--quiet", "--hard", "FETCH_HEAD"])
-                    .await?;
+                self.reset("FETCH_HEAD").await?;
                 return Ok(Some(fork.trim().to_owned()));
             }
         }

@@ -4,16 +4,15 @@ mod restore;
 
 use std::collections::BTreeSet;
 
-use ichor_text::printable;
 use ichor_yaml_edit::File;
 use serde_json::Value;
 
 use super::build::{Build, Rendered};
-use super::files::{below, child};
+use super::files::{below, child, documents};
 use super::locate::{Manifest, abridged};
 use super::patch::{Reach, Site, owned};
 use super::source::{self, Source};
-use super::{Cause, Change, Checkout, Error, Object, Work, items};
+use super::{Cause, Change, Checkout, Earlier, Error, Object, Work, items};
 
 /// How many patches, and how many manifests, are tried for one change. Each costs a build.
 pub(super) const TRIES: usize = 8;
@@ -55,7 +54,7 @@ impl Checkout {
         };
         let prepared = Box::pin(editor.run(work)).await;
         if prepared.is_err() {
-            self.restore().await?;
+            self.reset("HEAD").await?;
         }
         prepared
     }
@@ -91,34 +90,22 @@ impl<'e> Editor<'e> {
             ));
         }
         for file in &self.files {
-            if self
-                .sources
-                .iter()
-                .all(|source| below(file, &source.path).is_none())
-            {
+            let is_inside = |source: &Source| below(file, &source.path).is_some();
+            if !self.sources.iter().any(is_inside) {
                 self.notes.insert(format!("{file} is outside the deployed directory. The change also affects any other deployment that uses this file."));
             }
         }
-        let notes = self
-            .notes
-            .iter()
-            .map(|note| printable(note).into_owned())
-            .collect();
+        let notes = crate::ui::format::escaped(self.notes);
         Ok(Prepared {
             before,
-            patch: self.checkout.staged().await?,
+            patch: self.checkout.staged_since("HEAD").await?,
             notes,
         })
     }
 
     async fn build(&self, earlier: Option<&Build<'e>>) -> Result<Build<'e>, Error> {
-        Box::pin(Build::new(
-            self.checkout,
-            self.sources,
-            self.object,
-            earlier,
-        ))
-        .await
+        let build = Build::new(self.checkout, self.sources, self.object, earlier);
+        Box::pin(build).await
     }
 
     fn found<'b>(&self, build: &'b Build<'e>) -> Result<(&'b Rendered<'e>, &'b Value), Error> {
@@ -163,7 +150,7 @@ impl<'e> Editor<'e> {
             if has_variable {
                 return Err(Cause::Variable(change.to_string()).at(file));
             }
-            if let Some(cause) = side_effect(before, &after) {
+            if let Some(cause) = side_effect(before, &after, &[]) {
                 return Err(cause.at(file));
             }
             if *new != wanted {
@@ -211,12 +198,8 @@ impl<'e> Editor<'e> {
             }
         }
         sites.truncate(TRIES);
-        for manifest in self
-            .checkout
-            .manifests(rendered, object)?
-            .into_iter()
-            .take(TRIES)
-        {
+        let manifests = self.checkout.manifests(rendered, object)?;
+        for manifest in manifests.into_iter().take(TRIES) {
             let path = [manifest.path(), owned(change.path)].concat();
             let Manifest { file, document, .. } = manifest;
             sites.push(Site {
@@ -245,19 +228,21 @@ impl<'e> Editor<'e> {
                 .patches
                 .iter()
                 .find(|patch| patch.target.is_null() && !patch.documents_for(old).is_empty());
-            refusal.get_or_insert(match (side_effect(before, &after), after.found(), orphan) {
-                (None, None, _) => return Ok(()),
-                (None, Some((source, copy)), _) => {
-                    Cause::StillReferenced.at(&self.checkout.manifests(source, copy)?[0].file)
-                }
-                (Some(Cause::BuildFails(_)), _, Some(patch)) => match &patch.file {
-                    Some(file) => Cause::StillReferenced.at(file),
-                    None => Cause::StillReferenced
-                        .at(&self.checkout.manager_file(rendered.source).await),
+            refusal.get_or_insert(
+                match (side_effect(before, &after, &[]), after.found(), orphan) {
+                    (None, None, _) => return Ok(()),
+                    (None, Some((source, copy)), _) => {
+                        Cause::StillReferenced.at(&self.checkout.manifests(source, copy)?[0].file)
+                    }
+                    (Some(Cause::BuildFails(_)), _, Some(patch)) => match &patch.file {
+                        Some(file) => Cause::StillReferenced.at(file),
+                        None => Cause::StillReferenced
+                            .at(&self.checkout.manager_file(rendered.source).await),
+                    },
+                    (Some(cause), ..) => cause.at(&manifest.file),
                 },
-                (Some(cause), ..) => cause.at(&manifest.file),
-            });
-            self.checkout.restore().await?;
+            );
+            self.checkout.reset("HEAD").await?;
             self.files.clear();
         }
         Err(refusal.unwrap_or_else(|| Cause::NoManifest.at(&rendered.source.directory())))
@@ -265,20 +250,18 @@ impl<'e> Editor<'e> {
 
     /// Deletes a manifest. A file that becomes empty is deleted with the entries that list it.
     async fn delete(&mut self, build: &Build<'e>, manifest: &Manifest) -> Result<(), Error> {
-        let Manifest {
-            file,
-            document,
-            item,
-        } = manifest;
+        let (file, document) = (&manifest.file, manifest.document);
         let content = self.checkout.text(file)?;
         let parsed = File::read(&content).ok_or_else(|| Cause::Formatting.at(file))?;
         let values = parsed.values();
-        let item = item.filter(|_| items(&values[*document]["items"]).len() > 1);
+        let item = manifest
+            .item
+            .filter(|_| items(&values[document]["items"]).len() > 1);
         if item.is_some() || values.len() > 1 {
             check_unencrypted(file, &content)?;
             let rest = match item {
-                Some(item) => parsed.without_item(*document, &["items"], item),
-                None => parsed.without(*document),
+                Some(item) => parsed.without_item(document, &["items"], item),
+                None => parsed.without(document),
             };
             let rest = rest.ok_or_else(|| Cause::Formatting.at(file))?;
             return self.save(file, Some(&rest)).await;
@@ -320,7 +303,7 @@ impl<'e> Editor<'e> {
         if checkout.folder().join(&file).exists() {
             return Err(Cause::Exists.at(&file));
         }
-        std::fs::create_dir_all(checkout.folder().join(&rendered.source.path))?;
+
         self.save(&file, Some(&ichor_yaml_edit::manifest(manifest)))
             .await?;
         if let Some(root) = &rendered.tree.root {
@@ -332,7 +315,7 @@ impl<'e> Editor<'e> {
             .found()
             .is_some_and(|(_, new)| new["spec"] == manifest["spec"]);
         let cause = if is_intact {
-            side_effect(before, &after)
+            side_effect(before, &after, &[])
         } else {
             broken(before, &after)
                 .or_else(|| Some(Cause::Overridden(format!("fields of the new {object}"))))
@@ -345,10 +328,10 @@ impl<'e> Editor<'e> {
 
 /// The SOPS checksum covers the whole file, including its unencrypted values.
 fn check_unencrypted(file: &str, content: &str) -> Result<(), Error> {
-    let values = File::read(content)
-        .map(|file| file.values())
-        .unwrap_or_default();
-    if values.iter().any(|value| value.get("sops").is_some()) {
+    if documents(content)
+        .iter()
+        .any(|value| value.get("sops").is_some())
+    {
         return Err(Cause::Encrypted.at(file));
     }
     Ok(())
@@ -364,10 +347,13 @@ fn broken(before: &Build<'_>, after: &Build<'_>) -> Option<Cause> {
     Some(Cause::BuildFails(new.to_string()))
 }
 
-/// Reports any effect of an edit beyond the object itself.
-fn side_effect(before: &Build<'_>, after: &Build<'_>) -> Option<Cause> {
+/// Reports any effect of an edit beyond the object itself and the `restored` ones.
+fn side_effect(before: &Build<'_>, after: &Build<'_>, restored: &[Earlier]) -> Option<Cause> {
     broken(before, after).or_else(|| {
-        let others = before.others_changed(after);
+        let mut others = before.others_changed(after);
+        for Earlier { object, .. } in restored {
+            others.retain(|other| *other != format!("{} {}", object.kind, object.name));
+        }
         (!others.is_empty()).then(|| Cause::OtherObjects(abridged(others)))
     })
 }
@@ -380,10 +366,8 @@ fn overriding_file<'r>(
     change: &Change,
     sites: &'r [Site],
 ) -> Option<&'r str> {
-    let (tree, key) = (
-        &rendered.tree,
-        change.path.last().copied().unwrap_or_default(),
-    );
+    let tree = &rendered.tree;
+    let key = change.path.last().copied().unwrap_or_default();
     let annotations = rendered.source.overlay.get("commonAnnotations");
     if annotations.is_some_and(|annotations| annotations.get(key).is_some())
         || tree

@@ -84,10 +84,9 @@ impl Checkout {
 
     /// Writes a file, or deletes it if `text` is `None`.
     pub(super) fn write(&self, file: &str, text: Option<&str>) -> std::io::Result<()> {
-        let path = self.folder().join(file);
         match text {
-            Some(text) => std::fs::write(path, text),
-            None => std::fs::remove_file(path),
+            Some(text) => write(self.folder(), file, text),
+            None => std::fs::remove_file(self.folder().join(file)),
         }
     }
 }
@@ -100,6 +99,12 @@ pub(super) fn read(folder: &Path, file: &str) -> Result<String, Unreadable> {
     let mut text = String::new();
     file.read_to_string(&mut text)?;
     Ok(text)
+}
+
+/// Also creates the directory of `file`.
+pub(super) fn write(folder: &Path, file: &str, text: &str) -> std::io::Result<()> {
+    std::fs::create_dir_all(folder.join(directory_of(file)))?;
+    std::fs::write(folder.join(file), text)
 }
 
 /// Bounds what Kustomize would expand. Text without aliases cannot grow, and is not parsed.
@@ -139,6 +144,15 @@ pub(super) fn join(directory: &str, relative: &str) -> Option<String> {
         }
     }
     (!relative.starts_with('/') && !relative.contains("://")).then(|| parts.join("/"))
+}
+
+/// The documents of a YAML file, or none if it is invalid.
+pub(super) fn documents(text: &str) -> Vec<serde_json::Value> {
+    ichor_yaml_edit::File::read(text).map_or_else(Vec::new, |file| file.values())
+}
+
+pub(super) fn directory_of(file: &str) -> &str {
+    file.rsplit_once('/').unwrap_or_default().0
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use ichor_yaml_edit::File;
 use serde_json::Value;
 
 use super::build::{Build, Rendered};
+use super::files::documents;
 use super::patch::borrowed;
 use super::source::{self, Source};
 use super::{Cause, Checkout, Error, Object, items};
@@ -101,9 +102,7 @@ impl Checkout {
             if origin.as_ref().is_some_and(|origin| origin != file) {
                 continue;
             }
-            let values = File::read(&self.text(file)?)
-                .map(|file| file.values())
-                .unwrap_or_default();
+            let values = documents(&self.text(file)?);
             for (document, root) in values.iter().enumerate() {
                 let listed = items(&root["items"])
                     .iter()
@@ -116,15 +115,12 @@ impl Checkout {
                     if value["kind"] == object["kind"] && (fits || origin.is_some()) {
                         let same_namespace =
                             value["metadata"]["namespace"] == object["metadata"]["namespace"];
-                        let file = file.clone();
-                        found.push((
-                            (fits, name.len(), same_namespace),
-                            Manifest {
-                                file,
-                                document,
-                                item,
-                            },
-                        ));
+                        let manifest = Manifest {
+                            file: file.clone(),
+                            document,
+                            item,
+                        };
+                        found.push(((fits, name.len(), same_namespace), manifest));
                     }
                 }
             }
@@ -142,16 +138,8 @@ impl Checkout {
     /// The file of the Application or Flux Kustomization itself, or else a description of it.
     pub(super) async fn manager_file(&self, source: &Source) -> String {
         let (kind, name) = (source.manager.0, source.manager.1.as_str());
-        let search = [
-            "grep",
-            "--no-color",
-            "-zlF",
-            "--all-match",
-            "-e",
-            kind,
-            "-e",
-            name,
-        ];
+        let grep = ["grep", "--no-color", "-zlF", "--all-match"];
+        let search = [grep, ["-e", kind, "-e", name]].concat();
         // git grep fails if nothing matches.
         let files = self.run(&search).await.unwrap_or_default();
         let defines = |file: &&str| {
@@ -163,11 +151,8 @@ impl Checkout {
                     .any(|head| head.kind == kind && head.name == name)
             })
         };
-        match files
-            .split_terminator('\0')
-            .filter(defines)
-            .collect::<Vec<_>>()[..]
-        {
+        let defining: Vec<_> = files.split_terminator('\0').filter(defines).collect();
+        match defining[..] {
             [file] => file.to_owned(),
             _ => format!("the manifest of {kind} {name}"),
         }

@@ -118,32 +118,18 @@ impl Checkout {
         object: &Object,
         synced: &[String],
     ) -> Result<Past, Error> {
-        let (branch, depth) = (
-            format!("refs/heads/{}", self.branch),
-            format!("--depth={}", DEPTH + 1),
-        );
+        let branch = format!("refs/heads/{}", self.branch);
+        let depth = format!("--depth={}", DEPTH + 1);
         self.run(&["fetch", "--quiet", &depth, "origin", &branch])
             .await?;
-        let format = "--format=%H %ct %s";
-        let log = self
-            .run(&[
-                "log",
-                "--first-parent",
-                "--no-show-signature",
-                format,
-                &format!("-n{}", DEPTH + 1),
-                "FETCH_HEAD",
-            ])
-            .await?;
+        let limit = format!("-n{}", DEPTH + 1);
+        let args = ["--first-parent", "--format=%H %ct %s", &limit, "FETCH_HEAD"];
+        let log = self.log(&args, &[]).await?;
         let commit = |line: &str| {
             let mut parts = line.splitn(3, ' ');
-            let (id, time) = (
-                parts.next()?.to_owned(),
-                Timestamp::from_second(parts.next()?.parse().ok()?).ok()?,
-            );
             Some(Commit {
-                id,
-                time,
+                id: parts.next()?.to_owned(),
+                time: Timestamp::from_second(parts.next()?.parse().ok()?).ok()?,
                 subject: parts.next().unwrap_or_default().to_owned(),
             })
         };
@@ -155,17 +141,15 @@ impl Checkout {
             commits: log.lines().filter_map(commit).collect(),
         };
         let past = Box::pin(walk.run(synced)).await;
-        self.run(&[
-            "reset",
-            "--quiet",
-            "--hard",
-            &walk
-                .commits
-                .first()
-                .map_or("HEAD".to_owned(), |head| head.id.clone()),
-        ])
-        .await?;
+        let head = walk.commits.first().map_or("HEAD", |head| &head.id);
+        self.reset(head).await?;
         past
+    }
+
+    async fn log(&self, args: &[&str], paths: &[String]) -> Result<String, Error> {
+        let mut all = [&["log", "--no-show-signature"], args, &["--"]].concat();
+        all.extend(paths.iter().map(String::as_str));
+        self.run(&all).await
     }
 }
 
@@ -179,14 +163,8 @@ struct Walk<'w> {
 
 impl Walk<'_> {
     async fn run(&self, synced: &[String]) -> Result<Past, Error> {
-        let (object, place) = (
-            self.object,
-            format!(
-                "branch {} of {}",
-                self.checkout.branch,
-                self.checkout.remote.page()
-            ),
-        );
+        let (object, checkout) = (self.object, self.checkout);
+        let place = format!("branch {} of {}", checkout.branch, checkout.remote.page());
         let start = self
             .commits
             .iter()
@@ -261,22 +239,8 @@ impl Walk<'_> {
                 &before
             });
             let (id, parent) = (&self.commits[at].id, self.first_parent(at));
-            let args = [
-                "log",
-                "--no-show-signature",
-                "--no-merges",
-                "-n1",
-                "--format=%s",
-                id,
-                "--not",
-                &parent,
-                "--",
-            ];
-            let args: Vec<_> = args
-                .into_iter()
-                .chain(paths.iter().map(String::as_str))
-                .collect();
-            let subject = self.checkout.run(&args).await?;
+            let args = ["--no-merges", "-n1", "--format=%s", id, "--not", &parent];
+            let subject = self.checkout.log(&args, &paths).await?;
             if subject.contains(&format!("{}{UNDO}", self.object)) && !subject.starts_with(REVERT) {
                 return Ok(!is_undo);
             }
@@ -309,26 +273,11 @@ impl Walk<'_> {
     ) -> Result<Option<(usize, State)>, Error> {
         let mut paths = pathspecs(state);
         loop {
-            let args = [
-                "log",
-                "--first-parent",
-                "--no-show-signature",
-                "--format=%H",
-                "-n1",
-                &self.commits[start].id,
-                "--",
-            ];
-            let args: Vec<_> = args
-                .into_iter()
-                .chain(paths.iter().map(String::as_str))
-                .collect();
-            let id = self.checkout.run(&args).await?;
-            let Some(at) = self
-                .commits
-                .iter()
-                .take(DEPTH)
-                .position(|own| own.id == id.trim())
-            else {
+            let newest = &self.commits[start].id;
+            let args = ["--first-parent", "--format=%H", "-n1", newest];
+            let id = self.checkout.log(&args, &paths).await?;
+            let mut searched = self.commits.iter().take(DEPTH);
+            let Some(at) = searched.position(|commit| commit.id == id.trim()) else {
                 return Ok(None);
             };
             if at + 1 == self.commits.len() {
@@ -344,9 +293,7 @@ impl Walk<'_> {
     }
 
     async fn state(&self, at: usize) -> Result<State, Error> {
-        self.checkout
-            .run(&["reset", "--quiet", "--hard", &self.commits[at].id])
-            .await?;
+        self.checkout.reset(&self.commits[at].id).await?;
         let patch = Box::pin(self.read(self.object.clone(), true)).await?;
         let name = patch
             .value
@@ -361,10 +308,8 @@ impl Walk<'_> {
             namespace: self.object.namespace.clone(),
             name: name.to_owned(),
         };
-        Ok(State(vec![
-            patch.clone(),
-            Box::pin(self.read(secret, false)).await?,
-        ]))
+        let secret = Box::pin(self.read(secret, false)).await?;
+        Ok(State(vec![patch, secret]))
     }
 
     /// Unless the object `is_required`, it may come from a part that cannot be rendered.
@@ -394,18 +339,14 @@ impl Walk<'_> {
         let files = manifests.iter().map(|manifest| manifest.file.clone());
         earlier.files = Some(files.chain(tree.modifiers()).collect());
         if let Some(manifest) = manifests.first().filter(|own| own.item.is_none()) {
-            let listing = tree
-                .listings
-                .iter()
-                .find(|own| own.manifest == manifest.file)
-                .and_then(|own| {
-                    let content = self.checkout.read(&own.kustomization).ok()?;
-                    let entry = File::read(&content)?
-                        .items(0, &[own.field])
-                        .get(own.index)?
-                        .clone();
-                    Some((own.kustomization.clone(), own.field, entry))
-                });
+            let mut listings = tree.listings.iter();
+            let listing = listings.find(|listing| listing.manifest == manifest.file);
+            let listing = listing.and_then(|listing| {
+                let content = self.checkout.read(&listing.kustomization).ok()?;
+                let entries = File::read(&content)?.items(0, &[listing.field]);
+                let entry = entries.get(listing.index)?.clone();
+                Some((listing.kustomization.clone(), listing.field, entry))
+            });
             let (file, content) = (manifest.file.clone(), self.checkout.text(&manifest.file)?);
             earlier.manifest = Some(Text {
                 file,
@@ -424,35 +365,20 @@ impl Walk<'_> {
         parent: &str,
         commit: &str,
     ) -> Result<Vec<(String, String)>, Error> {
-        let changed = self
-            .checkout
-            .run(&[
-                "diff",
-                "--name-only",
-                "-z",
-                "--no-renames",
-                "--diff-filter=M",
-                parent,
-                commit,
-            ])
-            .await?;
+        let modified = ["--name-only", "-z", "--no-renames", "--diff-filter=M"];
+        let diff = [&["diff"], &modified[..], &[parent, commit]].concat();
+        let changed = self.checkout.run(&diff).await?;
         let is_input = |file: &&str| {
             !is_kustomization(file)
                 && old.manifest.iter().all(|own| own.file != *file)
                 && old.files.as_ref().is_none_or(|files| files.contains(*file))
         };
         let mut inputs = Vec::new();
-        for file in changed
-            .split_terminator('\0')
-            .filter(is_input)
-            .take(super::edit::TRIES)
-        {
-            inputs.push((
-                file.to_owned(),
-                self.checkout
-                    .run(&["cat-file", "blob", &format!("{parent}:{file}")])
-                    .await?,
-            ));
+        let files = changed.split_terminator('\0').filter(is_input);
+        for file in files.take(super::edit::TRIES) {
+            let blob = format!("{parent}:{file}");
+            let text = self.checkout.run(&["cat-file", "blob", &blob]).await?;
+            inputs.push((file.to_owned(), text));
         }
         Ok(inputs)
     }

@@ -57,17 +57,18 @@ pub fn create(folder: &Path, stem: &str, ending: &str, text: &str) -> std::io::R
         options.write(true).create_new(true);
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let opened = options.open(&path);
-        match opened {
-            Ok(mut file) => {
-                file.write_all(text.as_bytes())?;
-                return Ok(path);
-            }
+        match options.open(&path) {
+            Ok(mut file) => return file.write_all(text.as_bytes()).map(|()| path),
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => last = error,
             Err(error) => return Err(error),
         }
     }
     Err(last)
+}
+
+/// A new directory that is deleted when it is dropped.
+pub(super) fn temporary_folder(env: &Env) -> std::io::Result<tempfile::TempDir> {
+    tempfile::TempDir::with_prefix_in("ichor-", temporary(env))
 }
 
 #[cfg(test)]

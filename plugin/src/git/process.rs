@@ -35,6 +35,27 @@ pub(super) fn command(program: &str, env: &Env, folder: &Path) -> Command {
     command
 }
 
+/// Environment variables that would point git at a different repository.
+const NOT_OURS: [&str; 6] = [
+    "GIT_DIR",
+    "GIT_WORK_TREE",
+    "GIT_INDEX_FILE",
+    "GIT_COMMON_DIR",
+    "GIT_OBJECT_DIRECTORY",
+    "GIT_PREFIX",
+];
+
+/// Builds a git command that acts only on `folder`, uses only `protocols` and fetches no LFS objects.
+pub(super) fn git_command(env: &Env, folder: &Path, protocols: &str) -> Command {
+    let mut git = command("git", env, folder);
+    for variable in NOT_OURS {
+        git.env_remove(variable);
+    }
+    git.env("GIT_ALLOW_PROTOCOL", protocols)
+        .env("GIT_LFS_SKIP_SMUDGE", "1");
+    git
+}
+
 /// Runs the command to completion, whatever its exit status.
 ///
 /// # Errors

@@ -1,20 +1,17 @@
 //! Finds, opens and updates pull requests through the API of GitHub, GitLab or Gitea.
 
+mod api;
 mod client;
-mod gitea;
-mod github;
-mod gitlab;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::Method;
-use ichor_api::cluster::GitProvider;
-use ichor_text::printable;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
+use self::api::{Api, api_of, public};
 use self::client::Client;
 use super::checkout::Git;
 use super::remote::{Remote, names_host, path_on};
@@ -50,73 +47,6 @@ pub struct PullRequest {
 impl PullRequest {
     pub(super) fn is_open_for(&self, base: &str) -> bool {
         self.state == "open" && self.base == base
-    }
-}
-
-/// The differences between the APIs of Git hosts.
-trait Api: Send + Sync {
-    /// The API URL of an installation, given as `HOST` or `HOST/PATH`.
-    fn root(&self, installation: &str) -> String;
-    /// Whether a repository's name can have more than two parts.
-    fn has_subgroups(&self) -> bool {
-        false
-    }
-    /// The path of a repository below the API URL.
-    fn repository(&self, name: &str) -> String {
-        format!("/repos/{name}")
-    }
-    /// The field of a repository that holds its current name.
-    fn name_field(&self) -> &'static str {
-        "full_name"
-    }
-    /// The path of the pull requests below a repository.
-    fn requests(&self) -> &'static str {
-        "/pulls"
-    }
-    /// The query that lists pull requests from `branch`, newest first.
-    fn query(&self, path: &str, branch: &str) -> String;
-    /// Parses a pull request. Returns `None` if it is invalid or comes from another repository.
-    fn read(&self, request: &Value) -> Option<PullRequest>;
-    /// The request body that creates a pull request.
-    fn fields(&self, branch: &str, base: &str, title: &str, body: &str) -> Value;
-    /// The HTTP method that updates a pull request.
-    fn change(&self) -> Method;
-    /// The environment variables that may hold a token for `host`, and the one that names the host.
-    fn variables(&self, host: &str) -> (&'static [&'static str], &'static str);
-    /// The username that git sends with a token.
-    fn user(&self) -> &'static str;
-    /// The header that carries a token.
-    fn header(&self, user: &str, token: &str) -> String {
-        let _ = user;
-        format!("Bearer {token}")
-    }
-}
-
-const ALL: [&dyn Api; 3] = [&github::GitHub, &gitlab::GitLab, &gitea::Gitea];
-
-/// The provider of a well-known public host.
-fn public(host: &str) -> Option<GitProvider> {
-    match host {
-        "github.com" => Some(GitProvider::Github),
-        "gitlab.com" => Some(GitProvider::Gitlab),
-        "codeberg.org" | "gitea.com" => Some(GitProvider::Gitea),
-        host if github::is_tenant(host) => Some(GitProvider::Github),
-        _ => None,
-    }
-}
-
-/// Selects a host's API: by its well-known name, by the provider that the cluster declares, or by
-/// the user's environment variables.
-fn api_of(access: &Access, host: &str) -> Option<&'static dyn Api> {
-    let named = |api: &&&'static dyn Api| {
-        let named = access.env.get(api.variables(host).1);
-        named.is_some_and(|named| names_host(named, host))
-    };
-    match public(host).or(access.provider) {
-        Some(GitProvider::Github) => Some(&github::GitHub),
-        Some(GitProvider::Gitlab) => Some(&gitlab::GitLab),
-        Some(GitProvider::Gitea | GitProvider::Forgejo) => Some(&gitea::Gitea),
-        None => ALL.iter().find(named).copied(),
     }
 }
 
@@ -194,7 +124,7 @@ impl Credential {
 
 /// A client for the pull requests of one repository.
 pub struct Host {
-    api: &'static dyn Api,
+    api: Api,
     client: Client,
     /// The API URL of the pull requests.
     url: String,
@@ -231,13 +161,13 @@ impl Host {
             credential,
         };
         // A renamed repository redirects reads, but filters and writes need its current name.
-        let mut failure = None;
+        let (mut failure, (name_field, requests)) = (None, api.layout());
         for (root, name) in &locations {
             let url = format!("{root}{}", api.repository(name));
             match client.send(Method::GET, &url, None).await {
                 Ok(answer) => {
-                    if let Some(path) = answer.unwrap_or_default()[api.name_field()].as_str() {
-                        let url = format!("{root}{}{}", api.repository(path), api.requests());
+                    if let Some(path) = answer.unwrap_or_default()[name_field].as_str() {
+                        let url = format!("{root}{}{requests}", api.repository(path));
                         return Ok(Some(Self {
                             api,
                             client,
@@ -259,16 +189,7 @@ impl Host {
         }))
     }
 
-    fn read(&self, request: &Value) -> Option<PullRequest> {
-        let mut request = self.api.read(request)?;
-        request.url = printable(&request.url).into_owned();
-        Some(request)
-    }
-
     /// Lists the pull requests from `branch`, newest first.
-    ///
-    /// # Errors
-    /// If a request to the host fails.
     pub async fn find(&self, branch: &str) -> Result<Vec<PullRequest>, Error> {
         let mut found = Vec::new();
         for page in 1..=PAGES {
@@ -280,7 +201,7 @@ impl Host {
             };
             self.pages.lock().await.insert(at, answer.clone());
             let all = items(&answer);
-            let ours = all.iter().filter_map(|request| self.read(request));
+            let ours = all.iter().filter_map(|request| self.api.read(request));
             found.extend(ours.filter(|request| request.branch == branch));
             if all.is_empty() || !found.is_empty() {
                 break;
@@ -290,9 +211,6 @@ impl Host {
     }
 
     /// Opens a pull request.
-    ///
-    /// # Errors
-    /// If the host rejects the pull request.
     pub async fn create(
         &self,
         branch: &str,
@@ -300,9 +218,9 @@ impl Host {
         title: &str,
         body: &str,
     ) -> Result<PullRequest, Error> {
-        let new = self.api.fields(branch, base, title, body);
+        let new = self.api.creation(branch, base, title, body);
         match self.ask(Method::POST, "", Some(new)).await {
-            Ok(answer) => self.read(&answer).ok_or_else(|| self.unexpected()),
+            Ok(answer) => self.api.read(&answer).ok_or_else(|| self.unexpected()),
             // The host may have opened the pull request although its response was lost.
             Err(error) => {
                 let mut all = self.find(branch).await.unwrap_or_default().into_iter();
@@ -312,22 +230,15 @@ impl Host {
     }
 
     /// Updates a pull request's title and description.
-    ///
-    /// # Errors
-    /// If the host rejects the update.
     pub async fn change(
         &self,
         request: &PullRequest,
         title: &str,
         body: &str,
     ) -> Result<(), Error> {
-        let new = self.api.fields(&request.branch, &request.base, title, body);
-        let mut changed = new.as_object().cloned().unwrap_or_default();
-        changed.retain(|key, _| matches!(key.as_str(), "title" | "body" | "description"));
+        let (method, fields) = self.api.update(title, body);
         let at = format!("/{}", request.number);
-        self.ask(self.api.change(), &at, Some(changed.into()))
-            .await
-            .map(drop)
+        self.ask(method, &at, Some(fields)).await.map(drop)
     }
 
     fn unexpected(&self) -> Error {
@@ -356,7 +267,7 @@ const CHECK_ACCESS: &str = "Check that the token can access the repository's pul
 /// The API URLs and repository names that a repository URL can stand for. Never empty.
 ///
 /// In `HOST/a/b/c`, `a` is either a GitLab group or the path under which the host is installed.
-fn locations(api: &dyn Api, access: &Access, remote: &Remote) -> Vec<(String, String)> {
+fn locations(api: Api, access: &Access, remote: &Remote) -> Vec<(String, String)> {
     let (host, path) = (remote.web_host(), remote.path());
     let under = |prefix: &str, name: &str| (api.root(&format!("{host}/{prefix}")), name.to_owned());
     let configured = access
@@ -375,39 +286,11 @@ fn locations(api: &dyn Api, access: &Access, remote: &Remote) -> Vec<(String, St
             .map(|(at, _)| under(&path[..at], &path[at + 1..]));
         all.extend(splits.filter(|(_, name)| name.contains('/')));
     }
-    if api.has_subgroups() {
+    if api == Api::GitLab {
         all
     } else {
         all.split_off(all.len() - 1)
     }
-}
-
-/// Reads a pull request in the format that GitHub and Gitea share.
-fn pull_request(request: &Value, is_merged: bool) -> Option<PullRequest> {
-    Some(PullRequest {
-        closed_at: closed_at(request),
-        number: request["number"].as_u64()?,
-        url: text(request, "/html_url"),
-        branch: text(request, "/head/ref"),
-        base: text(request, "/base/ref"),
-        state: match request["state"].as_str()? {
-            _ if is_merged => "merged",
-            "open" => "open",
-            _ => "closed",
-        },
-        title: text(request, "/title"),
-        body: text(request, "/body"),
-    })
-}
-
-fn closed_at(request: &Value) -> Option<Timestamp> {
-    ["merged_at", "closed_at"]
-        .iter()
-        .find_map(|field| request[field].as_str()?.parse().ok())
-}
-
-fn text(value: &Value, pointer: &str) -> String {
-    super::text(value, pointer).to_owned()
 }
 
 #[cfg(test)]

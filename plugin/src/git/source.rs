@@ -127,6 +127,10 @@ pub(super) fn normalized(sources: &[Source]) -> Vec<Source> {
     sources
 }
 
+fn text_or<'t>(text: &'t str, default: &'t str) -> &'t str {
+    if text.is_empty() { default } else { text }
+}
+
 fn is_filled(value: Option<&Value>) -> bool {
     match value {
         None | Some(Value::Null) => false,
@@ -137,13 +141,28 @@ fn is_filled(value: Option<&Value>) -> bool {
     }
 }
 
-/// Copies fields of `value`, renamed to the corresponding kustomization fields.
-fn overlay(value: &Value, fields: &[(&str, &str)]) -> Map<String, Value> {
+/// Copies the `fields` and the `labels` of `value`, renamed to the corresponding kustomization fields.
+fn overlay(value: &Value, labels: &str, fields: &[(&str, &str)]) -> Map<String, Value> {
     let found = fields.iter().filter_map(|(theirs, name)| {
         let field = value.pointer(theirs).filter(|f| is_filled(Some(f)))?;
         Some(((*name).to_owned(), field.clone()))
     });
-    found.collect()
+    let labels = value.pointer(labels).map(|pairs| json!([{"pairs": pairs}]));
+    found
+        .chain(labels.map(|labels| ("labels".to_owned(), labels)))
+        .collect()
+}
+
+fn generated<T>(what: &str) -> Result<T, String> {
+    Err(format!(
+        "the GitOps source is {what}, which Ichor cannot edit"
+    ))
+}
+
+fn fixed<T>(what: &str) -> Result<T, String> {
+    Err(format!(
+        "the GitOps source is {what}, which a pull request cannot change"
+    ))
 }
 
 /// Returns the sources of an Argo CD Application.
@@ -202,17 +221,9 @@ pub fn argocd(application: &Value) -> Origin {
 
 fn argocd_source(source: &Value, detected: &str, namespace: &str) -> Result<Source, String> {
     let (url, path) = (text(source, "/repoURL"), text(source, "/path"));
-    let generated = |what: String| {
-        Err(format!(
-            "the GitOps source is {what}, which Ichor cannot edit"
-        ))
-    };
     if is_filled(source.get("chart")) {
-        return generated(format!(
-            "the Helm chart {} from {}",
-            text(source, "/chart"),
-            shown(url)
-        ));
+        let chart = text(source, "/chart");
+        return generated(&format!("the Helm chart {chart} from {}", shown(url)));
     }
     if url.is_empty() {
         return Err("the source has no repoURL".to_owned());
@@ -224,20 +235,21 @@ fn argocd_source(source: &Value, detected: &str, namespace: &str) -> Result<Sour
         ));
     }
     if is_filled(source.get("helm")) {
-        return generated(format!("the Helm chart in {path:?}"));
+        return generated(&format!("the Helm chart in {path:?}"));
     }
     // A plugin that Argo CD discovers can appear in the Application's status only.
     if source["plugin"].is_object() || detected == "Plugin" {
-        return generated(match text(source, "/plugin/name") {
+        return generated(&match text(source, "/plugin/name") {
             "" => "the output of an Argo CD plugin".to_owned(),
             name => format!("the output of the Argo CD plugin {name}"),
         });
     }
     if is_filled(source.pointer("/directory/jsonnet")) {
-        return generated(format!("the Jsonnet program in {path:?}"));
+        return generated(&format!("the Jsonnet program in {path:?}"));
     }
-    let mut overlay = overlay(
+    let overlay = overlay(
         source,
+        "/kustomize/commonLabels",
         &[
             ("/kustomize/namePrefix", "namePrefix"),
             ("/kustomize/nameSuffix", "nameSuffix"),
@@ -247,9 +259,6 @@ fn argocd_source(source: &Value, detected: &str, namespace: &str) -> Result<Sour
             ("/kustomize/commonAnnotations", "commonAnnotations"),
         ],
     );
-    if let Some(pairs) = source.pointer("/kustomize/commonLabels") {
-        overlay.insert("labels".to_owned(), json!([{"pairs": pairs}]));
-    }
     let directory = &source["directory"];
     Ok(Source {
         repository: url.to_owned(),
@@ -261,12 +270,7 @@ fn argocd_source(source: &Value, detected: &str, namespace: &str) -> Result<Sour
             exclude: text(directory, "/exclude").to_owned(),
         },
         overlay,
-        default_namespace: if namespace.is_empty() {
-            "default"
-        } else {
-            namespace
-        }
-        .to_owned(),
+        default_namespace: text_or(namespace, "default").to_owned(),
         ..Source::default()
     })
 }
@@ -289,11 +293,6 @@ pub(super) fn folder(path: &str) -> Result<String, String> {
 /// also be a tag is assumed to be a branch, and the checkout verifies that.
 fn revision(revision: &str) -> Result<Option<String>, String> {
     let revision = revision.trim();
-    let fixed = |what: &str| {
-        Err(format!(
-            "the GitOps source is {what}, which a pull request cannot change"
-        ))
-    };
     if revision.is_empty() || revision == "HEAD" {
         return Ok(None);
     }
@@ -331,14 +330,12 @@ pub fn flux(
 ) -> Origin {
     let spec = &kustomization["spec"];
     let kind = text(spec, "/sourceRef/kind");
-    let name = format!(
-        "{}/{}",
-        match text(spec, "/sourceRef/namespace") {
-            "" => text(kustomization, "/metadata/namespace"),
-            namespace => namespace,
-        },
-        text(spec, "/sourceRef/name")
+    let metadata = &kustomization["metadata"];
+    let namespace = text_or(
+        text(spec, "/sourceRef/namespace"),
+        text(metadata, "/namespace"),
     );
+    let name = format!("{namespace}/{}", text(spec, "/sourceRef/name"));
     if kind != "GitRepository" {
         return Err(format!(
             "the GitOps source is the {kind} {name}, which is not a Git repository"
@@ -347,30 +344,16 @@ pub fn flux(
     let repository = repository.ok_or_else(|| format!("the GitRepository {name} was not found"))?;
     let of = |field: &str| text(repository, &format!("/spec/ref/{field}"));
     // The fields are in Flux's order of precedence.
-    let reference = match (
-        of("commit"),
-        of("name"),
-        of("semver"),
-        of("tag"),
-        of("branch"),
-    ) {
-        ("", "", "", "", "") => "refs/heads/master".to_owned(),
-        ("", "", "", "", branch) => format!("refs/heads/{branch}"),
-        ("", "", "", tag, _) => format!("refs/tags/{tag}"),
-        ("", "", range, ..) => {
-            return Err(format!(
-                "the GitOps source is the version range {range:?}, which a pull request cannot change"
-            ));
-        }
-        ("", name, ..) => name.to_owned(),
-        (commit, ..) => {
-            return Err(format!(
-                "the GitOps source is the commit {commit}, which a pull request cannot change"
-            ));
-        }
+    let reference = match ["commit", "name", "semver", "tag", "branch"].map(of) {
+        ["", "", "", "", branch] => format!("refs/heads/{}", text_or(branch, "master")),
+        ["", "", "", tag, _] => format!("refs/tags/{tag}"),
+        ["", "", range, ..] => return fixed(&format!("the version range {range:?}")),
+        ["", name, ..] => name.to_owned(),
+        [commit, ..] => return fixed(&format!("the commit {commit}")),
     };
-    let mut overlay = overlay(
+    let overlay = overlay(
         spec,
+        "/commonMetadata/labels",
         &[
             ("/namePrefix", "namePrefix"),
             ("/nameSuffix", "nameSuffix"),
@@ -380,9 +363,6 @@ pub fn flux(
             ("/commonMetadata/annotations", "commonAnnotations"),
         ],
     );
-    if let Some(pairs) = spec.pointer("/commonMetadata/labels") {
-        overlay.insert("labels".to_owned(), json!([{"pairs": pairs}]));
-    }
     let destination = |include: &Value| match text(include, "/toPath") {
         "" => folder(text(include, "/repository/name")),
         path => folder(path),
@@ -401,25 +381,15 @@ pub fn flux(
         ignore: text(repository, "/spec/ignore").to_owned(),
         included: included.collect::<Result<_, _>>()?,
         unrendered: Vec::new(),
-        manager: (
-            "Kustomization",
-            text(kustomization, "/metadata/name").to_owned(),
-        ),
+        manager: ("Kustomization", text(metadata, "/name").to_owned()),
         default_namespace: "default".to_owned(),
     }])
 }
 
 /// Rejects a HelmRelease, because its rendered objects cannot be edited.
-///
-/// # Errors
-/// Always.
 pub fn helm_release(release: &Value) -> Origin {
-    let of = |key: &str| text(release, key).to_owned();
-    Err(format!(
-        "the GitOps source is the chart of HelmRelease {}/{}, which Ichor cannot edit",
-        of("/metadata/namespace"),
-        of("/metadata/name")
-    ))
+    let [namespace, name] = ["/namespace", "/name"].map(|key| text(&release["metadata"], key));
+    generated(&format!("the chart of HelmRelease {namespace}/{name}"))
 }
 
 #[cfg(test)]

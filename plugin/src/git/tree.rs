@@ -10,10 +10,11 @@ use std::path::Path;
 
 use ichor_gitops::repository::shown;
 use ichor_k8s::json::text;
-use ichor_yaml_edit::File;
 use serde_json::{Value, json};
 
-use super::files::{Index, KUSTOMIZATIONS, Unreadable, check_aliases, child, join, read};
+use super::files::{
+    Index, KUSTOMIZATIONS, Unreadable, check_aliases, child, directory_of, documents, join, read,
+};
 use super::patch::Patch;
 use super::source::{Files, Source};
 use super::{Checkout, Object, items};
@@ -50,9 +51,8 @@ impl Gap {
 
     pub fn because(part: &str, cause: impl std::fmt::Display) -> Self {
         Self {
-            part: part.to_owned(),
             cause: Some(cause.to_string()),
-            is_invalid: false,
+            ..Self::new(part.to_owned())
         }
     }
 
@@ -208,12 +208,8 @@ impl<'w> Walk<'w> {
             return Ok(());
         }
         let prefix = child(&source.path, ".argocd-source");
-        for file in self
-            .index
-            .files
-            .iter()
-            .filter(|file| file.starts_with(&prefix))
-        {
+        let files = self.index.files.iter();
+        for file in files.filter(|file| file.starts_with(&prefix)) {
             let fields = self.parse(file)?;
             if fields != json!({"kustomize": {"images": fields["kustomize"]["images"]}}) {
                 return Err(Gap::new(format!("the parameter overrides in {file}")));
@@ -224,13 +220,9 @@ impl<'w> Walk<'w> {
 
     /// The file, or the kustomization of the directory, that an entry of `file` refers to.
     fn resolve(&self, file: &str, entry: &str) -> Result<String, Gap> {
-        let directory = file.rsplit_once('/').map_or("", |(directory, _)| directory);
-        let found = join(directory, entry).and_then(|path| {
-            self.index
-                .files
-                .get(&path)
-                .cloned()
-                .or_else(|| self.index.kustomization(&path))
+        let found = join(directory_of(file), entry).and_then(|path| {
+            let listed = self.index.files.get(&path).cloned();
+            listed.or_else(|| self.index.kustomization(&path))
         });
         found.ok_or_else(|| {
             let part = format!("{} in {file}", shown(entry));
@@ -243,10 +235,8 @@ impl<'w> Walk<'w> {
 
     fn visit(&mut self, file: &str, depth: usize) -> Result<(), Gap> {
         if depth > DEPTH {
-            return Err(Gap::invalid(
-                file,
-                format_args!("more than {DEPTH} kustomizations are nested"),
-            ));
+            let cause = format!("more than {DEPTH} kustomizations are nested");
+            return Err(Gap::invalid(file, cause));
         }
         if self.tree.included.insert(file.to_owned()) {
             let original = self.parse(file)?;
@@ -365,9 +355,7 @@ impl<'w> Walk<'w> {
         Ok(Patch {
             file: Some(file),
             inline,
-            documents: File::read(&content)
-                .map(|patch| patch.values())
-                .unwrap_or_default(),
+            documents: documents(&content),
             target: entry["target"].clone(),
         })
     }
@@ -392,9 +380,7 @@ impl<'w> Walk<'w> {
         }
         retain(fields, "replacements", |_, entry| {
             let (path, content) = self.load(file, text(entry, "/path"), &entry.to_string())?;
-            let values = File::read(&content)
-                .map(|file| file.values())
-                .unwrap_or_default();
+            let values = documents(&content);
             let mut all = values.iter().flat_map(|value| {
                 items(value)
                     .iter()

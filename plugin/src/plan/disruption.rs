@@ -37,13 +37,8 @@ impl Disruption {
         let snapshot = Snapshot::read(session, &request.spec.cluster_ref.name).await?;
         let plans = plans(session, &snapshot, machines, request).await?;
         let start = selection.append_to(Command::new("kubectl ichor reboot"));
-        let plan = RolloutPlan::new(
-            machines,
-            plans,
-            &snapshot,
-            start.words("-w"),
-            &session.here(),
-        );
+        let (start, here) = (start.words("-w"), session.here());
+        let plan = RolloutPlan::new(machines, plans, &snapshot, start, &here);
         Ok(Self::Rollout(Box::new(plan)))
     }
 
@@ -78,7 +73,7 @@ impl Disruption {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::One(plan) => plan.exit_code(),
-            Self::Rollout(plan) => plan.exit_code(),
+            Self::Rollout(plan) => super::exit_code(plan.verdict),
         }
     }
 }

@@ -16,30 +16,17 @@ pub async fn hold(session: &Session, pod: &DrainPodStatus) -> Hold {
     seen_hold(session, pod).await.unwrap_or(Hold::Other)
 }
 
-async fn read(
-    session: &Session,
-    namespace: &str,
-    api: &str,
-    plural: &str,
-    name: &str,
-) -> Option<Value> {
-    // Names of PodDisruptionBudgets and owners can contain URL syntax.
-    let path = format!(
-        "{api}/namespaces/{}/{plural}/{}",
-        encode(namespace),
-        encode(name)
-    );
-    match session.get(&path).await {
-        // A workload that is gone has no operator.
-        Err(error) if error.is_not_found() && api == "/apis/apps/v1" => Some(Value::Null),
-        found => found.ok(),
-    }
-}
-
 async fn seen_hold(session: &Session, pod: &DrainPodStatus) -> Option<Hold> {
     let namespace = pod.namespace.as_str();
     let get = async |api: &str, resource: &str, name: &str| {
-        read(session, namespace, api, resource, name).await
+        // Names of PodDisruptionBudgets and owners can contain URL syntax.
+        let (namespace, name) = (encode(namespace), encode(name));
+        let path = format!("{api}/namespaces/{namespace}/{resource}/{name}");
+        match session.get(&path).await {
+            // A workload that is gone has no operator.
+            Err(error) if error.is_not_found() && api == "/apis/apps/v1" => Some(Value::Null),
+            found => found.ok(),
+        }
     };
     let owner = |object: &Value, kind: &str| {
         let owners = object["metadata"]["ownerReferences"].as_array()?.iter();

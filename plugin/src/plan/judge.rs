@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use ichor_api::cluster::{EtcdStatus, LockStatus};
-use ichor_api::common::find_condition;
 use ichor_api::conditions::{
     BlockedReason, HEALTHY, MachineReadyReason, READY, REMOVAL as REMOVAL_CONDITION,
 };
 use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::NodeOperation;
 use ichor_api::{
-    ConditionStatus, TalosCluster, TalosMachine, TalosOperation, TalosOperationSpec, names,
+    Condition, ConditionStatus, TalosCluster, TalosMachine, TalosOperation, TalosOperationSpec,
+    names,
 };
 use ichor_diagnosis::ETCD_STALE_AFTER;
 use ichor_diagnosis::age::{Clock, human, seconds_between};
@@ -76,46 +76,32 @@ pub struct Facts<'a> {
 
 /// Runs the checks that do not read the Node, in the order that a removal runs them.
 pub fn checks(facts: &Facts<'_>) -> Vec<Check> {
+    let name = name_of(&facts.machine.metadata);
+    let cluster = &facts.machine.spec.cluster_ref.name;
+    let unmanaged = |reason, state: &str| {
+        let message =
+            format!("TalosCluster {cluster} {state}, so the agent does not act on the machine");
+        let wait = Check::wait(Rule::Cluster, reason, None, message);
+        vec![allow_delete(facts), wait]
+    };
     let mut checks = match belonging(facts.machine, facts.cluster) {
         Belonging::Governed | Belonging::Missing
             if facts.request.is_none() && is_unadopted(facts.machine) =>
         {
-            let message = format!(
-                "{} was never approved, so only this TalosMachine is deleted and the machine is not changed",
-                name_of(&facts.machine.metadata)
-            );
-            let removal = Check::new(Rule::Removal, Verdict::Proceed, message);
-            vec![allow_delete(facts), removal]
+            untouched(facts, &format!("{name} was never approved"))
         }
         Belonging::Governed => governed(facts),
-        Belonging::TearingDown => vec![Check::new(
-            Rule::Cluster,
-            Verdict::Proceed,
-            format!(
-                "TalosCluster {} is being deleted with all its TalosMachines, so the quorum and last-worker checks do not apply",
-                facts.machine.spec.cluster_ref.name
-            ),
-        )],
-        Belonging::Missing => vec![
-            allow_delete(facts),
-            because(
-                BlockedReason::ClusterMissing,
-                format!(
-                    "TalosCluster {} does not exist, so the agent does not act on the machine",
-                    facts.machine.spec.cluster_ref.name
-                ),
-            ),
-        ],
-        Belonging::Replaced { uid } => vec![
-            allow_delete(facts),
-            because(
-                BlockedReason::ClusterReplaced,
-                format!(
-                    "TalosCluster {} was recreated (UID {uid}) after the machine was adopted, so the agent does not act on the machine",
-                    facts.machine.spec.cluster_ref.name
-                ),
-            ),
-        ],
+        Belonging::TearingDown => {
+            let message = format!(
+                "TalosCluster {cluster} is being deleted with all its TalosMachines, so the quorum and last-worker checks do not apply"
+            );
+            vec![Check::proceed(Rule::Cluster, None, message)]
+        }
+        Belonging::Missing => unmanaged(BlockedReason::ClusterMissing, "does not exist"),
+        Belonging::Replaced { uid } => unmanaged(
+            BlockedReason::ClusterReplaced,
+            &format!("was recreated (UID {uid}) after the machine was adopted"),
+        ),
     };
     checks.extend(under_way(facts));
     checks
@@ -139,9 +125,12 @@ pub fn is_unadopted(machine: &TalosMachine) -> bool {
     !machine.spec.approved && !machine.has_finalizer()
 }
 
-/// Creates a `cluster` check that blocks the removal.
-fn because(reason: BlockedReason, message: String) -> Check {
-    Check::wait(Rule::Cluster, reason, None, message)
+/// The checks of a removal that leaves the machine as it is, because of `cause`.
+fn untouched(facts: &Facts<'_>, cause: &str) -> Vec<Check> {
+    let message =
+        format!("{cause}, so only this TalosMachine is deleted and the machine is not changed");
+    let removal = Check::proceed(Rule::Removal, None, message);
+    vec![allow_delete(facts), removal]
 }
 
 fn allow_delete(facts: &Facts<'_>) -> Check {
@@ -165,62 +154,40 @@ fn governed(facts: &Facts<'_>) -> Vec<Check> {
     let Some(cluster) = facts.cluster else {
         return Vec::new();
     };
-    if let Some(request) = facts.request {
+    let seen = Seen::of(cluster, facts);
+    let (mut checks, disruption) = if let Some(request) = facts.request {
         if !is_member(machine) {
             let why = if machine.is_being_deleted() {
                 "is being removed"
             } else {
                 "has not been identified as a member of this cluster"
             };
-            return vec![Check::new(
-                Rule::Removal,
-                Verdict::Refuse,
-                format!("{name} {why}"),
-            )];
+            let message = format!("{name} {why}");
+            return vec![Check::new(Rule::Removal, Verdict::Refuse, message)];
         }
-        let seen = Seen::of(cluster, facts);
         let mut checks = Vec::from_iter(unasked(machine, true));
         let is_override = request.spec.node.iter().any(NodeOperation::is_override);
         if request.upgrade_request().is_none() && !is_override {
             checks.extend(unbooted_image(machine));
         }
-        let disruption = match request.kubernetes_target() {
-            Some(_) => Disruption::Restart,
-            None => Disruption::Reboot,
-        };
-        checks.extend(safeguards(disruption, facts, cluster, &seen));
-        checks.extend([transitioning(facts, &seen), lock(facts, cluster)]);
-        return checks;
-    }
-    let mut checks = Vec::new();
-    if let Some(ready) = machine.condition(READY) {
-        match MachineReadyReason::of(ready.reason) {
-            Some(MachineReadyReason::DuplicateMachine) => {
-                return vec![
-                    allow_delete(facts),
-                    Check::new(
-                        Rule::Removal,
-                        Verdict::Proceed,
-                        "another TalosMachine manages this machine, so only this TalosMachine is deleted and the machine is not changed"
-                            .to_owned(),
-                    ),
-                ];
-            }
-            _ => checks.extend(unasked(machine, false)),
+        match request.kubernetes_target() {
+            Some(_) => (checks, Disruption::Restart),
+            None => (checks, Disruption::Reboot),
         }
-    }
-    if machine.is_control_plane() {
-        checks.push(deletion::adopted(
-            name,
-            machine.spec.approved,
-            machine.has_finalizer(),
-        ));
-    }
-    checks.push(allow_delete(facts));
-    let seen = Seen::of(cluster, facts);
-    checks.extend(safeguards(Disruption::Remove, facts, cluster, &seen));
-    checks.push(transitioning(facts, &seen));
-    checks.push(lock(facts, cluster));
+    } else {
+        if machine.ready_reason() == Some(MachineReadyReason::DuplicateMachine) {
+            return untouched(facts, "another TalosMachine manages this machine");
+        }
+        let mut checks = Vec::from_iter(unasked(machine, false));
+        if machine.is_control_plane() {
+            let approved = machine.spec.approved;
+            checks.push(deletion::adopted(name, approved, machine.has_finalizer()));
+        }
+        checks.push(allow_delete(facts));
+        (checks, Disruption::Remove)
+    };
+    checks.extend(safeguards(disruption, facts, cluster, &seen));
+    checks.extend([transitioning(facts, &seen), lock(facts, cluster)]);
     checks
 }
 
@@ -232,26 +199,15 @@ fn safeguards(
     seen: &Seen,
 ) -> Vec<Check> {
     let (machine, name) = (facts.machine, name_of(&facts.machine.metadata));
-    let outages = facts
-        .machines
-        .iter()
-        .filter(|m| is_peer(m, name))
-        .filter_map(|peer| {
-            let cause = &peer.unready_control_plane()?.message;
-            Some(Concern::components(
-                name_of(&peer.metadata),
-                Outage::reported(peer)?,
-                cause,
-            ))
-        });
+    let others = facts.machines.iter().filter(|m| is_peer(m, name));
+    let outages = others.filter_map(|peer| {
+        let cause = &peer.unready_control_plane()?.message;
+        let outage = Outage::reported(peer)?;
+        Some(Concern::components(name_of(&peer.metadata), outage, cause))
+    });
+    let cordons = facts.cordons.unwrap_or_default().iter().cloned();
     let peers = Peers {
-        concerns: facts
-            .cordons
-            .into_iter()
-            .flatten()
-            .cloned()
-            .chain(outages)
-            .collect(),
+        concerns: cordons.chain(outages).collect(),
         own: Outage::reported(machine),
         is_own_doubtful: machine.has_unresponsive_api_server(),
         may_repair: facts.request.is_some_and(|o| may_repair(o, machine)),
@@ -294,11 +250,8 @@ fn safeguards(
             (Safeguard::Peers, _)
                 if let Some(peer) = peers.blocking().next().filter(|c| c.outage.is_some()) =>
             {
-                Check::new(
-                    Rule::ControlPlane,
-                    Verdict::Wait,
-                    format!("control plane {}", peer.message),
-                )
+                let message = format!("control plane {}", peer.message);
+                Check::new(Rule::ControlPlane, Verdict::Wait, message)
             }
             (Safeguard::Peers, _) if facts.cordons.is_none() => continue,
             (Safeguard::LastWorker, _) if facts.may_override && !is_waived => Check {
@@ -339,12 +292,7 @@ fn unasked(machine: &TalosMachine, reboot: bool) -> Option<Check> {
         }
         _ => return None,
     };
-    Some(Check::wait(
-        Rule::Removal,
-        reason,
-        None,
-        ready.message.clone(),
-    ))
+    Some(Check::wait(Rule::Removal, reason, None, &ready.message))
 }
 
 /// Whether both the Talos API and the Node are down, so that a removal will treat the machine as dead.
@@ -432,45 +380,36 @@ impl Seen {
 }
 
 fn live(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -> LiveEtcd {
-    let members: Vec<Member> = status
-        .members
-        .iter()
-        .filter_map(|m| {
-            Some(Member {
-                listed: ListedMember {
-                    id: names::parse_etcd_id(&m.id)?,
-                    name: m.name.clone(),
-                    peer_urls: m.peer_urls.clone(),
-                    learner: m.learner,
-                },
-                machine: m.machine.clone(),
-                health: if m.healthy {
-                    Health::Healthy
-                } else if m.machine.is_none() && m.started && !m.learner {
-                    Health::Unknown
-                } else {
-                    Health::Unhealthy(if m.message.is_empty() {
-                        "reported unhealthy by the agent".to_owned()
-                    } else {
-                        m.message.clone()
-                    })
-                },
-            })
+    let members = status.members.iter().filter_map(|reported| {
+        let health = match reported.message.as_str() {
+            _ if reported.healthy => Health::Healthy,
+            _ if reported.machine.is_none() && reported.started && !reported.learner => {
+                Health::Unknown
+            }
+            "" => Health::Unhealthy("reported unhealthy by the agent".to_owned()),
+            cause => Health::Unhealthy(cause.to_owned()),
+        };
+        Some(Member {
+            listed: ListedMember {
+                id: names::parse_etcd_id(&reported.id)?,
+                name: reported.name.clone(),
+                peer_urls: reported.peer_urls.clone(),
+                learner: reported.learner,
+            },
+            machine: reported.machine.clone(),
+            health,
         })
-        .collect();
-    let leader = status.leader.as_deref().and_then(|leader| {
-        members
-            .iter()
-            .find(|m| m.listed.name == leader)
-            .map(|m| m.listed.id)
     });
+    let members: Vec<_> = members.collect();
+    let is_leader = |member: &&Member| status.leader.as_ref() == Some(&member.listed.name);
+    let leader = members.iter().find(is_leader).map(|m| m.listed.id);
     let alarms = status.alarms.iter().filter_map(|alarm| {
         Some(Alarm {
             member_id: names::parse_etcd_id(&alarm.member_id)?,
             kind: alarm.alarm,
         })
     });
-    if leader.is_some() && !members.is_empty() {
+    if leader.is_some() {
         return LiveEtcd::Listed(Members {
             leader,
             all: members,
@@ -497,46 +436,33 @@ fn live(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -> LiveE
 /// Whether etcd has no leader and cannot elect one: either the agent reports lost quorum, or too
 /// many voters have been unhealthy for five minutes.
 fn quorum_lost(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -> bool {
-    let word = BlockedReason::QuorumLost;
-    let said_by_cluster = cluster.status.as_ref().is_some_and(|s| {
-        [HEALTHY, READY].iter().any(|kind| {
-            find_condition(&s.conditions, kind)
-                .is_some_and(|c| c.status == ConditionStatus::False && c.reason == word)
+    let reports_loss = |condition: Option<&Condition>| {
+        condition.is_some_and(|c| {
+            c.status == ConditionStatus::False && c.reason == BlockedReason::QuorumLost
         })
-    });
-    let said_by_a_removal = facts.machines.iter().any(|m| {
-        m.is_being_deleted()
-            && m.condition(REMOVAL_CONDITION)
-                .is_some_and(|c| c.status == ConditionStatus::False && c.reason == word)
-    });
-    let voters = status.members.iter().filter(|m| !m.learner).count();
-    let long = status
-        .members
-        .iter()
-        .filter(|m| !m.learner && has_failed(m, facts.clock.now))
-        .count();
-    said_by_cluster || said_by_a_removal || (voters > 0 && voters - long < voters / 2 + 1)
+    };
+    let mut removals = facts.machines.iter().filter(|m| m.is_being_deleted());
+    let voters: Vec<_> = status.members.iter().filter(|m| !m.learner).collect();
+    let alive = voters.iter().filter(|m| !has_failed(m, facts.clock.now));
+    reports_loss(cluster.condition(HEALTHY))
+        || reports_loss(cluster.condition(READY))
+        || removals.any(|m| reports_loss(m.condition(REMOVAL_CONDITION)))
+        || (!voters.is_empty() && alive.count() <= voters.len() / 2)
 }
 
 fn live_etcd(mut check: Check, seen: &Seen, facts: &Facts<'_>) -> Check {
     let target = seen.target(facts.machine);
     if let Some(why) = &seen.too_old {
-        return Check::new(
-            Rule::LiveEtcd,
-            Verdict::Wait,
-            format!("{why}. The agent checks etcd directly before it removes a machine"),
-        );
+        let message = format!("{why}. The agent checks etcd directly before it removes a machine");
+        return Check::new(Rule::LiveEtcd, Verdict::Wait, message);
     }
     if !facts.counted.target_counts()
         && target.member_id.is_none()
         && matches!(&seen.etcd, LiveEtcd::NoList { .. })
     {
         // etcd was never bootstrapped or the machine never joined, so etcd loses no member.
-        return Check::new(
-            Rule::LiveEtcd,
-            Verdict::Proceed,
-            format!("{} has no etcd member{}", target.machine, seen.age),
-        );
+        let message = format!("{} has no etcd member{}", target.machine, seen.age);
+        return Check::proceed(Rule::LiveEtcd, None, message);
     }
     check.cause.message.push_str(&seen.age);
     check
@@ -590,9 +516,8 @@ impl Lock {
                 (lock, source.unwrap_or_default())
             }
         };
-        let is_free = lock.operation.is_empty() && lock.holder.is_empty();
         let has_expired = lock.until.as_ref().is_some_and(|at| at.0 < clock.now);
-        (!is_free && !has_expired).then_some((lock, source))
+        (is_held(&lock) && !has_expired).then_some((lock, source))
     }
 }
 
@@ -626,52 +551,37 @@ fn under_way(facts: &Facts<'_>) -> Option<Check> {
     if !machine.is_being_deleted() {
         return None;
     }
-    Some(match machine.condition(REMOVAL_CONDITION) {
-        Some(c) if c.status != ConditionStatus::True => Check::new(
-            Rule::Removal,
-            Verdict::Wait,
-            format!(
-                "the removal has already started and is blocked ({}): {}",
-                c.reason, c.message
-            ),
-        ),
-        Some(c) => Check::new(
-            Rule::Removal,
-            Verdict::Proceed,
-            format!(
-                "the removal has already started and is at step {}",
-                c.reason
-            ),
-        ),
-        None => Check::new(
-            Rule::Removal,
-            Verdict::Proceed,
-            "the removal is already requested, but the agent has not started it",
-        ),
-    })
+    let Some(removal) = machine.condition(REMOVAL_CONDITION) else {
+        let message = "the removal is already requested, but the agent has not started it";
+        return Some(Check::proceed(Rule::Removal, None, message));
+    };
+    let (step, cause) = (removal.reason, &removal.message);
+    let (verdict, state) = if removal.status == ConditionStatus::True {
+        (Verdict::Proceed, format!("at step {step}"))
+    } else {
+        (Verdict::Wait, format!("blocked ({step}): {cause}"))
+    };
+    let message = format!("the removal has already started and is {state}");
+    Some(Check::new(Rule::Removal, verdict, message))
 }
 
 /// Who holds the lock and since when.
 pub fn lock_line(lock: Option<&LockStatus>, clock: Clock) -> String {
-    match lock {
-        Some(lock) if !lock.operation.is_empty() || !lock.holder.is_empty() => {
-            let operation = match lock.operation.split(' ').collect::<Vec<_>>()[..] {
-                [purpose, "of", kind, name] => {
-                    format!("while {}", lock_holder(purpose, kind, name))
-                }
-                [""] => "by an unnamed operation".to_owned(),
-                _ => format!("by {}", lock.operation),
-            };
-            let agent = if lock.holder.is_empty() {
-                String::new()
-            } else {
-                format!(" (agent {})", lock.holder)
-            };
-            format!(
-                "held{} {operation}{agent}",
-                clock.lasting(lock.since.as_ref())
-            )
-        }
-        _ => "free".to_owned(),
+    let Some(lock) = lock.filter(|lock| is_held(lock)) else {
+        return "free".to_owned();
+    };
+    let operation = match lock.operation.split(' ').collect::<Vec<_>>()[..] {
+        [purpose, "of", kind, name] => format!("while {}", lock_holder(purpose, kind, name)),
+        [""] => "by an unnamed operation".to_owned(),
+        _ => format!("by {}", lock.operation),
+    };
+    let lasting = clock.lasting(lock.since.as_ref());
+    match lock.holder.as_str() {
+        "" => format!("held{lasting} {operation}"),
+        agent => format!("held{lasting} {operation} (agent {agent})"),
     }
+}
+
+fn is_held(lock: &LockStatus) -> bool {
+    !lock.operation.is_empty() || !lock.holder.is_empty()
 }

@@ -78,66 +78,32 @@ pub fn worth_trying<'p>(
 
 /// Evaluates the drain as a whole and each pod on the Node. Blocked pods are listed first.
 pub fn judge(seen: &Seen, options: &DrainOptions) -> (Check, Vec<PlanPod>) {
+    let unjudged = |verdict, message: &str| (Check::new(Rule::Drain, verdict, message), Vec::new());
     let policy = match DrainPolicy::new(options) {
         Ok(policy) => policy,
         Err(error) => {
-            return (
-                Check::new(
-                    Rule::Drain,
-                    Verdict::Wait,
-                    format!(
-                        "the drain cannot start because spec.drain.skipSelector is invalid: {error}"
-                    ),
-                ),
-                Vec::new(),
+            let message = format!(
+                "the drain cannot start because spec.drain.skipSelector is invalid: {error}"
             );
+            return unjudged(Verdict::Wait, &message);
         }
     };
     let Some(pods) = &seen.pods else {
-        return (
-            Check::new(
-                Rule::Drain,
-                Verdict::Proceed,
-                "The Node's pods could not be listed, so the drain might still be blocked",
-            ),
-            Vec::new(),
-        );
+        let message = "The Node's pods could not be listed, so the drain might still be blocked";
+        return unjudged(Verdict::Proceed, message);
     };
-    let budgets = seen.budgets.as_deref().unwrap_or_default();
-    let mut judged: Vec<PlanPod> = pods
-        .iter()
-        .map(|pod| {
-            let budgets = if seen.is_dead && !is_ready(pod) {
-                &[]
-            } else {
-                budgets
-            };
-            judge_pod(pod, budgets, seen, &policy)
-        })
-        .collect();
-    judged.sort_by(|a, b| {
-        (
-            a.blocked_by.is_none(),
-            a.action == "Skip",
-            &a.namespace,
-            &a.name,
-        )
-            .cmp(&(
-                b.blocked_by.is_none(),
-                b.action == "Skip",
-                &b.namespace,
-                &b.name,
-            ))
+    let mut judged: Vec<_> = pods.iter().map(|p| judge_pod(p, seen, &policy)).collect();
+    judged.sort_by_cached_key(|pod| {
+        let name = (pod.namespace.clone(), pod.name.clone());
+        (pod.blocked_by.is_none(), pod.action == "Skip", name)
     });
     (summary(&judged, seen.budgets.is_some()), judged)
 }
 
-fn judge_pod(
-    pod: &Pod,
-    budgets: &[PodDisruptionBudget],
-    seen: &Seen,
-    policy: &DrainPolicy,
-) -> PlanPod {
+fn judge_pod(pod: &Pod, seen: &Seen, policy: &DrainPolicy) -> PlanPod {
+    let is_protected = !seen.is_dead || is_ready(pod);
+    let budgets = seen.budgets.as_deref().filter(|_| is_protected);
+    let budgets = budgets.unwrap_or_default();
     let mut has_note = false;
     let (action, blocked_by_name, detail) = match classify(pod, policy, DrainContext::default()) {
         Disposition::Skip(why) => ("Skip", None, format!("not evicted: {}", why.as_str())),
@@ -158,24 +124,20 @@ fn judge_pod(
             )
         }
         Disposition::Evict => {
-            let (blocked, mut detail) = eviction(pod, budgets, &seen.tried);
-            has_note = Operator::of(pod).is_some() && !detail.is_empty();
-            if let Some(path) = own_directory(pod) {
-                has_note = true;
-                let end = if detail.is_empty() { "" } else { "; " };
-                detail = format!(
-                    "{detail}{end}its files in hostPath {path} do not move to another Node"
-                );
-            }
+            let (blocked, detail) = eviction(pod, budgets, &seen.tried);
+            let mut notes =
+                Vec::from_iter(own_directory(pod).map(|path| {
+                    format!("its files in hostPath {path} do not move to another Node")
+                }));
             if let Some(job) = controller(pod).filter(|owner| owner.kind == "Job") {
-                has_note = true;
-                let end = if detail.is_empty() { "" } else { "; " };
-                detail = format!(
-                    "{detail}{end}the eviction interrupts Job {}, which fails if it has reached its backoffLimit",
+                notes.push(format!(
+                    "the eviction interrupts Job {}, which fails if it has reached its backoffLimit",
                     job.name
-                );
+                ));
             }
-            ("Evict", blocked, detail)
+            has_note = !notes.is_empty() || (Operator::of(pod).is_some() && !detail.is_empty());
+            notes.splice(..0, (!detail.is_empty()).then_some(detail));
+            ("Evict", blocked, notes.join("; "))
         }
     };
     let agent = is_agent_pod(pod, ichor_api::names::AGENT_NAMESPACE);
@@ -214,16 +176,12 @@ fn eviction(
         Forecast::Free => (None, String::new()),
         Forecast::Allowed(budget) => {
             let numbers = blocked_by(budget);
-            (
-                None,
-                format!(
-                    "covered by PodDisruptionBudget {} ({} allowed; {} healthy, {} required)",
-                    numbers.name,
-                    text::count(numbers.allowed, "disruption"),
-                    numbers.current,
-                    numbers.desired
-                ),
-            )
+            let allowed = text::count(numbers.allowed, "disruption");
+            let detail = format!(
+                "covered by PodDisruptionBudget {} ({allowed} allowed; {} healthy, {} required)",
+                numbers.name, numbers.current, numbers.desired
+            );
+            (None, detail)
         }
         Forecast::Blocked(budget) => match tried.get(&key(budget)) {
             Some(Tried::Allowed) => (None, String::new()),
@@ -234,11 +192,8 @@ fn eviction(
             ),
         },
         Forecast::SeveralBudgets(covering) => {
-            let names = covering
-                .iter()
-                .map(|b| key(b).1)
-                .collect::<Vec<_>>()
-                .join(", ");
+            let names: Vec<_> = covering.iter().map(|budget| key(budget).1).collect();
+            let names = names.join(", ");
             let detail = format!(
                 "covered by {} PodDisruptionBudgets ({names}); Kubernetes cannot evict a pod that has more than one",
                 budgets_of(pod, budgets).len()
@@ -254,24 +209,16 @@ fn summary(pods: &[PlanPod], budgets_seen: bool) -> Check {
     };
     let must_go = count(&|p| p.action != "Skip");
     let blocked = count(&|p| p.blocked_by.is_some());
-    let mut check = Check::new(Rule::Drain, Verdict::Proceed, String::new());
+    let leaving = text::count(must_go, "pod");
+    let message = match blocked {
+        0 if budgets_seen => format!("{leaving} to evict, none blocked"),
+        0 => format!("{leaving} to evict, none blocked (PodDisruptionBudgets were not checked)"),
+        _ => format!("{blocked} of {leaving} cannot be evicted"),
+    };
     // `before` counts the pods that must leave, and `after` those that are currently blocked.
-    check.before = Some(must_go);
-    check.after = Some(blocked);
-    if blocked == 0 {
-        check.cause.message = format!("{} to evict, none blocked", text::count(must_go, "pod"));
-        if !budgets_seen {
-            check
-                .cause
-                .message
-                .push_str(" (PodDisruptionBudgets were not checked)");
-        }
-        return check;
+    let mut check = Check::proceed(Rule::Drain, Some((must_go, blocked)), message);
+    if blocked > 0 {
+        check.verdict = Verdict::Wait;
     }
-    check.verdict = Verdict::Wait;
-    check.cause.message = format!(
-        "{blocked} of {} cannot be evicted",
-        text::count(must_go, "pod")
-    );
     check
 }

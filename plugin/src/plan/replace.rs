@@ -77,27 +77,20 @@ async fn read(session: &Session, old: &str, with: Option<&str>) -> Result<Report
         ));
     }
     plan.checks.splice(0..0, obstacle);
-    plan.verdict = plan
-        .checks
-        .iter()
-        .map(|check| check.verdict)
-        .max()
-        .unwrap_or(Verdict::Proceed);
-    let here = session.here();
-    plan.next = match plan.blocking().first() {
-        None if steps.is_empty() => None,
-        None => Some(Advice::run("To start the replacement:", start, &here)),
-        Some(check) if check.rule == Rule::Replacement => Some(Advice::run(
+    plan.verdict = super::highest(&plan.checks);
+    let (text, command) = match plan.blocking().first() {
+        None => ("To start the replacement:", start),
+        Some(check) if check.rule == Rule::Replacement => (
             "To see the state of the machines:",
             Command::new("kubectl ichor status"),
-            &here,
-        )),
-        Some(_) => Some(Advice::run(
+        ),
+        Some(_) => (
             "To see what blocks the removal:",
             ichor("plan remove", name),
-            &here,
-        )),
+        ),
     };
+    // Without steps, there are no checks either.
+    plan.next = (!steps.is_empty()).then(|| Advice::run(text, command, &session.here()));
     Ok(Report {
         plan,
         replacement,
@@ -156,13 +149,7 @@ async fn exchange(
         } else {
             None
         };
-        let refused = cause.map(|cause| {
-            Check::new(
-                Rule::Replacement,
-                Verdict::Refuse,
-                format!("{with} {cause}"),
-            )
-        });
+        let refused = cause.map(|cause| refuse(format!("{with} {cause}")));
         return Ok((&[Step::Remove, Step::Join], refused.or(obstacle)));
     }
     let message = format!("{with} joins before {name} is removed");
@@ -199,6 +186,10 @@ fn resolve(plan: &mut Plan, reason: BlockedReason, message: &str) {
     }
 }
 
+fn refuse(message: String) -> Check {
+    Check::new(Rule::Replacement, Verdict::Refuse, message)
+}
+
 fn wait(message: String) -> Check {
     Check::new(Rule::Replacement, Verdict::Wait, message)
 }
@@ -217,8 +208,7 @@ fn join_obstacle(new: &TalosMachine) -> Option<Check> {
 fn refusal(result: Result<(), Error>) -> Result<Option<Check>, Error> {
     match result {
         Err(error) if error.is_refused() => {
-            let cause = error.message.trim_end_matches('.');
-            Ok(Some(Check::new(Rule::Replacement, Verdict::Refuse, cause)))
+            Ok(Some(refuse(error.message.trim_end_matches('.').to_owned())))
         }
         result => result.map(|()| None),
     }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use ichor_api::conditions::{BlockedReason, MachineReadyReason};
-use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_diagnosis::advice::{AUTOMATIC, Advice};
 use ichor_fleet::Request;
@@ -17,9 +16,9 @@ use ichor_text::shell::Command;
 use ichor_text::{abridged, count};
 use serde::Serialize;
 
+use super::Plan;
 use super::gather::{CONCURRENCY, plan_in};
 use super::snapshot::Snapshot;
-use super::{Plan, exit_code};
 use crate::client::resources::name_of;
 use crate::client::session::Session;
 use crate::ui::error::{Error, ichor};
@@ -116,14 +115,8 @@ pub fn notes(
             abridged(&down, 20)
         ));
         let skip = Command::new("kubectl ichor resume").flag("--skip", down.join(","));
-        lines.extend(
-            Advice::run(
-                "To continue anyway, start the rollout with --queue or -w, then run:",
-                skip,
-                here,
-            )
-            .lines(),
-        );
+        let text = "To continue anyway, start the rollout with --queue or -w, then run:";
+        lines.extend(Advice::run(text, skip, here).lines());
     }
     escaped(lines)
 }
@@ -195,20 +188,13 @@ fn add_wait(plan: &mut Plan, wait: &Wait, limit: usize) {
         | Wait::Patches(_)
         | Wait::Queue(..) => (Rule::Alone, wait.to_string(), AUTOMATIC),
     };
-    let mut cause = Obstacle {
-        message,
-        ..wait.into()
-    };
+    let mut check = Check::new(rule, Verdict::Wait, "");
+    check.cause = wait.into();
+    check.cause.message = message;
     if rule == Rule::Alone {
-        cause.reason = BlockedReason::Yielded.into();
+        check.cause.reason = BlockedReason::Yielded.into();
     }
-    plan.checks.push(Check {
-        cause,
-        ..Check::new(rule, Verdict::Wait, "")
-    });
-    if plan.verdict == Verdict::Proceed {
-        (plan.verdict, plan.next) = (Verdict::Wait, Some(Advice::note(next)));
-    }
+    plan.add_wait(check, Advice::note(next));
 }
 
 impl RolloutPlan {
@@ -238,26 +224,17 @@ impl RolloutPlan {
             },
             _ => Advice::run("To start the rollout:", start, here),
         };
-        let unseen: BTreeSet<_> = machines
-            .iter()
-            .flat_map(|plan| plan.unseen.clone())
-            .collect();
-
+        let unseen = machines.iter().flat_map(|plan| plan.unseen.clone());
         let skipped = selected.iter().filter(|m| !is_member(m));
         Self {
             verdict,
             max_unavailable,
+            unseen: unseen.collect(),
             machines,
             skipped: skipped.map(|m| name_of(&m.metadata).to_owned()).collect(),
             powered_off: powered_off(selected),
             next,
             notes,
-            unseen,
         }
-    }
-
-    /// The exit code for the most restrictive verdict.
-    pub fn exit_code(&self) -> u8 {
-        exit_code(self.verdict)
     }
 }

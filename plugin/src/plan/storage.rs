@@ -67,30 +67,22 @@ pub async fn add_to(
         Some(Wait::Storage(problem)) => problem.cause,
         _ => {
             let problems = stores.endangered_by(node);
-            let warning = |_| {
-                format!(
-                    "volumes may go offline, because {}",
-                    Problem::list(&problems)
-                )
-            };
-            plan.warnings.extend(problems.first().map(warning));
+            if !problems.is_empty() {
+                let causes = Problem::list(&problems);
+                plan.warnings
+                    .push(format!("volumes may go offline, because {causes}"));
+            }
             return;
         }
     };
-    plan.checks
-        .push(Check::new(Rule::Storage, Verdict::Wait, cause));
-    if plan.verdict == Verdict::Proceed {
-        let verb = match plan.action {
-            Some(NodeAction::Shutdown) => "shutdown",
-            _ => "reboot",
-        };
-        let text = format!("To queue the {verb}, which starts when the storage has recovered:");
-        let queue = ichor(verb, &plan.machine).words("--wait-for-storage -w");
-        (plan.verdict, plan.next) = (
-            Verdict::Wait,
-            Some(Advice::run(text, queue, &session.here())),
-        );
-    }
+    let verb = match plan.action {
+        Some(NodeAction::Shutdown) => "shutdown",
+        _ => "reboot",
+    };
+    let text = format!("To queue the {verb}, which starts when the storage has recovered:");
+    let queue = ichor(verb, &plan.machine).words("--wait-for-storage -w");
+    let check = Check::new(Rule::Storage, Verdict::Wait, cause);
+    plan.add_wait(check, Advice::run(text, queue, &session.here()));
 }
 
 /// The storage of `cluster`, before any waiver.

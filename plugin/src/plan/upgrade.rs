@@ -37,7 +37,7 @@ use crate::ui::error::{Error, ichor};
 pub const SHOWN: usize = 8;
 
 /// The result of `plan upgrade`.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct Preview {
     pub cluster: String,
     /// The planner's result.
@@ -125,13 +125,9 @@ impl Preview {
     /// Plans the upgrade. `here` holds the flags for suggested commands.
     pub fn new(cluster: &TalosCluster, machines: &[TalosMachine], here: &str) -> Self {
         let (plan, not_checked) = known_plan(cluster, machines);
-        let hold = current_hold(cluster);
+        let mut hold = current_hold(cluster);
         let partial = hold.and_then(|hold| without_skipped(cluster, machines, hold));
-        let (skipped, hold) = if partial.is_some() {
-            (hold, None)
-        } else {
-            (None, hold)
-        };
+        let skipped = hold.take_if(|_| partial.is_some());
         let plan = partial.unwrap_or(plan);
         let members: Vec<_> = machines.iter().filter(|m| may_be_member(m)).collect();
         let (holds, mut notes) = if plan.hops.is_empty() {
@@ -156,14 +152,7 @@ impl Preview {
             not_checked,
             holds,
             notes,
-            obstacles: Vec::new(),
-            waits: Vec::new(),
-            closed: None,
-            starts_at: None,
-            estimated_seconds: None,
-            timing: Vec::new(),
-            interruptions: BTreeMap::new(),
-            api_interruption: None,
+            ..Self::default()
         }
     }
 
@@ -412,14 +401,8 @@ pub async fn preview(
     let checked = availability::check(&mut preview.plan, cluster, &machines, factories, &here);
     let unchecked = Box::pin(checked).await;
     preview.notes.extend(unchecked);
-    let differences = Box::pin(differences::check(
-        &mut preview.plan,
-        cluster,
-        &machines,
-        factories,
-    ))
-    .await;
-    preview.notes.extend(differences);
+    let differences = differences::check(&mut preview.plan, cluster, &machines, factories);
+    preview.notes.extend(Box::pin(differences).await);
     if preview.plan.hops.is_empty() {
         Box::pin(clients::describe(session, &mut preview, cluster, &machines)).await;
         return Ok(preview);
@@ -437,14 +420,8 @@ pub async fn preview(
         };
         preview.add_foreign_nodes(nodes.as_deref(), &machines);
     }
-    Box::pin(obstacles::check(
-        session,
-        &mut preview,
-        cluster,
-        snapshot,
-        past,
-    ))
-    .await;
+    let checked = obstacles::check(session, &mut preview, cluster, snapshot, past);
+    Box::pin(checked).await;
     Ok(preview)
 }
 

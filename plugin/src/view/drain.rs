@@ -23,17 +23,6 @@ pub fn totals(drain: &DrainStatus) -> String {
     )
 }
 
-/// The sort key that puts blocked pods before terminating pods.
-fn urgency(pod: &DrainPodStatus) -> u8 {
-    if pod.budget.is_some() {
-        0
-    } else if pod.reason == Reason::Terminating {
-        2
-    } else {
-        1
-    }
-}
-
 /// The reboot or shutdown that is draining `machine`.
 pub fn by_operation<'a>(machine: &TalosMachine, group: &Group<'a>) -> Option<Finding<'a>> {
     of_an_operation(machine, group).filter(|matter| {
@@ -97,7 +86,12 @@ fn describe(machine: &TalosMachine, drain: Option<&DrainStatus>, format: &Format
         return lines;
     }
     let mut pods: Vec<&DrainPodStatus> = drain.pods.iter().collect();
-    pods.sort_by_key(|pod| urgency(pod));
+    // Blocked pods come first, and terminating pods last.
+    pods.sort_by_key(|pod| {
+        pod.budget
+            .is_none()
+            .then_some(pod.reason == Reason::Terminating)
+    });
     let mut table = Table::new(["NAMESPACE", "POD", "WHY", "BUDGET", "SINCE", "MESSAGE"]);
     for pod in pods {
         table.row([

@@ -3,10 +3,12 @@
 use anstyle::AnsiColor;
 use ichor_api::conditions::{READY, REMOVAL};
 use ichor_api::machine::{Intent, RemovalStatus};
+use ichor_api::upgrade::Component;
 use ichor_api::{Condition, ConditionStatus, TalosMachine};
 use ichor_diagnosis::advice::{self, Advice};
 use ichor_diagnosis::age::{Clock, human, point, seconds_between};
 use ichor_diagnosis::operation::of_an_operation;
+use ichor_diagnosis::progress::running_version;
 use ichor_diagnosis::{Group, findings};
 use ichor_text::printable;
 use ichor_text::shell::Command;
@@ -77,10 +79,13 @@ fn headline(machine: &TalosMachine, format: &Format) -> String {
 
 /// Describes the machine's role, location and versions.
 fn place(machine: &TalosMachine, group: &Group<'_>) -> String {
-    let etcd = group.cluster.and_then(|c| c.status.as_ref()?.etcd.as_ref());
-    let status = machine.status.as_ref();
-    let version =
-        |name: &str, version: Option<&String>| version.map(|version| format!("{name} {version}"));
+    let etcd = group.etcd();
+    let version = |component| {
+        Some(format!(
+            "{component} {}",
+            running_version(machine, component)?
+        ))
+    };
     let parts = [
         Some(format!(
             "{} of {} at {}",
@@ -91,30 +96,19 @@ fn place(machine: &TalosMachine, group: &Group<'_>) -> String {
         is_under_pressure(machine).then(|| "under pressure".to_owned()),
         (etcd.is_some() && machine.is_control_plane())
             .then(|| format!("etcd {}", etcd_word(machine, etcd))),
-        version("Talos", status.and_then(|s| s.talos_version.as_ref())),
-        version(
-            "Kubernetes",
-            status.and_then(|s| s.kubernetes_version.as_ref()),
-        ),
+        version(Component::Talos),
+        version(Component::Kubernetes),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 fn steps(removal: &RemovalStatus, clock: Clock) -> Vec<String> {
-    if removal.steps.is_empty() {
-        return Vec::new();
-    }
     let mut table = Table::new(["STEP", "STARTED", "FINISHED", "TOOK"]);
     for step in &removal.steps {
+        let until = |end| human(seconds_between(&step.started_at, end));
         let (finished, took) = match &step.finished_at {
-            Some(at) => (point(at), human(seconds_between(&step.started_at, at.0))),
-            None => (
-                String::new(),
-                format!(
-                    "{} so far",
-                    human(seconds_between(&step.started_at, clock.now))
-                ),
-            ),
+            Some(at) => (point(at), until(at.0)),
+            None => (String::new(), until(clock.now) + " so far"),
         };
         table.row([step.name.clone(), point(&step.started_at), finished, took]);
     }
@@ -123,7 +117,6 @@ fn steps(removal: &RemovalStatus, clock: Clock) -> Vec<String> {
 
 /// Renders one machine's state, the progress of its removal, and the next step.
 pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<String> {
-    let clock = format.clock;
     if !machine.is_being_deleted()
         && let Some(matter) = of_an_operation(machine, group)
             .map(|step| findings::unreported_by(&step, machine, group).unwrap_or(step))
@@ -166,14 +159,12 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
         lines.push(format!("Configuration: {}", matter.wait.message));
     }
     lines.push(place(machine, group));
-    let status = machine.status.as_ref();
     if machine.is_being_deleted() {
-        if let Some(removal) = status.and_then(|s| s.removal.as_ref()) {
-            let table = steps(removal, clock);
+        if let Some(removal) = machine.removal() {
             // In a log, each step already has its line.
-            if !table.is_empty() && !format.is_log() {
+            if !removal.steps.is_empty() && !format.is_log() {
                 lines.push(String::new());
-                lines.extend(table);
+                lines.extend(steps(removal, format.clock));
             }
             if let Some(by) = &removal.last_worker_waived_by {
                 lines.push(format!(
@@ -196,7 +187,7 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
         if let Some(found) = machine.drain_under_way().filter(|d| d.remaining > 0) {
             lines.push(format!("Drain: {}", drain::totals(found)));
         }
-        if let Some(intent) = status.and_then(|s| s.intent.as_ref()) {
+        if let Some(intent) = machine.intent() {
             lines.push(format!(
                 "{} request sent; waiting for the result.",
                 intent.step
@@ -238,15 +229,14 @@ pub struct Report<'a> {
 
 /// The report that `-o json` prints.
 pub fn report<'a>(machine: &'a TalosMachine, group: &Group<'_>, format: &Format) -> Report<'a> {
-    let status = machine.status.as_ref();
     Report {
         machine: name_of(&machine.metadata),
         namespace: namespace_of(&machine.metadata),
         exists: true,
         deleting: machine.is_being_deleted(),
         condition: machine.condition(REMOVAL),
-        removal: status.and_then(|s| s.removal.as_ref()),
-        intent: status.and_then(|s| s.intent.as_ref()),
+        removal: machine.removal(),
+        intent: machine.intent(),
         can_be_cancelled: machine.is_being_deleted() && !machine.is_past_return(),
         next: next_step(machine, group, format).map_or_else(String::new, |next| next.to_string()),
     }

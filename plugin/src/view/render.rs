@@ -10,7 +10,7 @@ use ichor_text::{abridged, count};
 
 use crate::plan::replace::{Report, Step};
 use crate::plan::rollout::RolloutPlan;
-use crate::plan::{Plan, PlanPod};
+use crate::plan::{Plan, PlanPod, grouped};
 use crate::ui::error::Error;
 use crate::ui::format::{Format, escaped};
 use crate::ui::table::Table;
@@ -25,6 +25,18 @@ fn number(number: Option<i64>) -> String {
     number.map_or_else(|| "-".to_owned(), |n| n.to_string())
 }
 
+fn short_answer(verdict: Verdict) -> (AnsiColor, &'static str) {
+    match verdict {
+        Verdict::Proceed => (AnsiColor::Green, "Yes"),
+        Verdict::Wait => (AnsiColor::Yellow, "Not yet"),
+        Verdict::Refuse => (AnsiColor::Red, "No"),
+    }
+}
+
+fn not_checked(subject: impl std::fmt::Display) -> String {
+    format!("Not checked: {subject}")
+}
+
 pub fn word(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Proceed => "Proceed",
@@ -36,12 +48,7 @@ pub fn word(verdict: Verdict) -> &'static str {
 /// Renders the plan and the suggested next step.
 pub fn lines(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
     let mut lines = answer(plan, format, wide);
-    lines.extend(
-        plan.next
-            .clone()
-            .into_iter()
-            .flat_map(ichor_diagnosis::advice::Advice::lines),
-    );
+    lines.extend(plan.next.clone().into_iter().flat_map(Advice::lines));
     lines
 }
 
@@ -60,16 +67,11 @@ pub fn answer(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
 pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<String> {
     let name = &plan.machine;
     let blocking = plan.blocking();
-    let is_complete = plan.unseen.is_empty()
-        && plan
-            .volumes
-            .iter()
-            .all(|volume| volume.verdict != Answer::NotChecked);
+    let is_unchecked = |volume: &Assessment| volume.verdict == Answer::NotChecked;
+    let is_partial = !plan.unseen.is_empty() || plan.volumes.iter().any(is_unchecked);
     let (colour, word) = match plan.verdict {
-        Verdict::Proceed if is_complete => (AnsiColor::Green, "Yes"),
-        Verdict::Proceed => (AnsiColor::Green, "Yes, but some checks were skipped"),
-        Verdict::Wait => (AnsiColor::Yellow, "Not yet"),
-        Verdict::Refuse => (AnsiColor::Red, "No"),
+        Verdict::Proceed if is_partial => (AnsiColor::Green, "Yes, but some checks were skipped"),
+        verdict => short_answer(verdict),
     };
     let rest = match blocking.first() {
         Some(first) => format!(": {}.", first.cause.message),
@@ -93,15 +95,9 @@ pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<S
     }
     lines.extend(volume_lines(&plan.volumes, wide));
     lines.extend(risk_lines([plan]));
-    lines.extend(
-        plan.unseen
-            .iter()
-            .map(|unseen| format!("Not checked: {unseen}")),
-    );
-    if let Some(reset) = plan
-        .reset
-        .as_ref()
-        .filter(|_| plan.verdict != Verdict::Refuse)
+    lines.extend(plan.unseen.iter().map(not_checked));
+    if let Some(reset) = &plan.reset
+        && plan.verdict != Verdict::Refuse
     {
         lines.extend(reset.lines(name));
     }
@@ -116,16 +112,9 @@ pub fn risk_lines<'p>(plans: impl IntoIterator<Item = &'p Plan>) -> impl Iterato
 
 /// Lists the pods for which `is_shown` holds, grouped by their explanation.
 fn pod_lines(plan: &Plan, is_shown: impl Fn(&PlanPod) -> bool) -> Vec<String> {
-    let mut named: Vec<(&str, Vec<String>)> = Vec::new();
-    for pod in plan.pods.iter().filter(|pod| is_shown(pod)) {
-        let name = format!("{}/{}", pod.namespace, pod.name);
-        match named.iter_mut().find(|(why, _)| *why == pod.detail) {
-            Some((_, pods)) => pods.push(name),
-            None => named.push((&pod.detail, vec![name])),
-        }
-    }
-    let lines = named.into_iter();
-    lines
+    let shown = plan.pods.iter().filter(|pod| is_shown(pod));
+    grouped(shown.map(|pod| (&pod.detail, format!("{}/{}", pod.namespace, pod.name))))
+        .into_iter()
         .map(|(why, pods)| format!("  {}: {why}", abridged(&pods, PODS)))
         .collect()
 }
@@ -144,14 +133,8 @@ pub fn warnings(work: &str, plans: Result<&[Plan], &Error>) -> Vec<String> {
         Ok(plans) => plans,
         Err(error) => return escaped([format!("Not checked: what may block the {work}: {error}")]),
     };
-    let mut blocked: Vec<(Vec<String>, Vec<&str>)> = Vec::new();
-    for plan in plans.iter().filter(|plan| !plan.blocking().is_empty()) {
-        let causes = causes(plan);
-        match blocked.iter_mut().find(|(other, _)| *other == causes) {
-            Some((_, machines)) => machines.push(&plan.machine),
-            None => blocked.push((causes, vec![&plan.machine])),
-        }
-    }
+    let blocked = plans.iter().filter(|plan| !plan.blocking().is_empty());
+    let mut blocked = grouped(blocked.map(|plan| (causes(plan), plan.machine.as_str())));
     let others = blocked.split_off(blocked.len().min(WARNINGS));
     let mut lines = Vec::new();
     for (causes, machines) in blocked {
@@ -166,7 +149,7 @@ pub fn warnings(work: &str, plans: Result<&[Plan], &Error>) -> Vec<String> {
     let actions = plans.iter().filter(|plan| plan.action.is_some());
     lines.extend(escaped(risk_lines(actions.clone()).take(WARNINGS)));
     let unseen: std::collections::BTreeSet<_> = actions.flat_map(|p| &p.unseen).collect();
-    lines.extend(escaped(unseen.iter().map(|f| format!("Not checked: {f}"))));
+    lines.extend(escaped(unseen.into_iter().map(not_checked)));
     lines
 }
 
@@ -221,22 +204,14 @@ pub fn volume_lines(volumes: &[Assessment], wide: bool) -> Vec<String> {
             group[0].message
         )
     });
-    volumes
-        .first()
-        .map(|_| "Volumes:".to_owned())
-        .into_iter()
-        .chain(lines)
-        .collect()
+    let heading = volumes.first().map(|_| "Volumes:".to_owned());
+    heading.into_iter().chain(lines).collect()
 }
 
 impl RolloutPlan {
     /// One row for each machine. `wide` adds its rules and pods.
     pub fn answer(&self, format: &Format, wide: bool) -> Vec<String> {
-        let (colour, answer_word) = match self.verdict {
-            Verdict::Proceed => (AnsiColor::Green, "Yes"),
-            Verdict::Wait => (AnsiColor::Yellow, "Not yet"),
-            Verdict::Refuse => (AnsiColor::Red, "No"),
-        };
+        let (colour, answer_word) = short_answer(self.verdict);
         let ready = self
             .machines
             .iter()
@@ -248,18 +223,13 @@ impl RolloutPlan {
         );
         let mut table = Table::new(["NAME", "VERDICT", "EVICTIONS", "BLOCKED BY"]);
         for plan in &self.machines {
+            let evicted = plan.pods.iter().filter(|pod| pod.action == "Evict");
+            let cause = plan.blocking().first().map(|c| c.cause.message.clone());
             table.row([
                 plan.machine.clone(),
                 word(plan.verdict).to_owned(),
-                plan.pods
-                    .iter()
-                    .filter(|pod| pod.action == "Evict")
-                    .count()
-                    .to_string(),
-                plan.blocking()
-                    .first()
-                    .map(|check| check.cause.message.clone())
-                    .unwrap_or_default(),
+                evicted.count().to_string(),
+                cause.unwrap_or_default(),
             ]);
         }
         let mut lines = vec![
@@ -280,11 +250,7 @@ impl RolloutPlan {
         }
         lines.extend(escaped(risk_lines(&self.machines).take(WARNINGS)));
         lines.extend_from_slice(&self.notes);
-        lines.extend(escaped(
-            self.unseen
-                .iter()
-                .map(|what| format!("Not checked: {what}")),
-        ));
+        lines.extend(escaped(self.unseen.iter().map(not_checked)));
 
         lines
     }

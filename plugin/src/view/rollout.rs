@@ -2,9 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use ichor_api::common::find_condition;
-use ichor_api::conditions::PROGRESSING;
-
 use ichor_api::TalosOperation;
 use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_diagnosis::age::seconds_between;
@@ -47,19 +44,15 @@ impl<'a> Machines<'a> {
 /// The operation's message, unless it only repeats the line of a machine in flight.
 pub fn own_message(operation: &TalosOperation) -> Option<&str> {
     let status = operation.status.as_ref()?;
-    let (message, progressing) = (
-        &status.message,
-        find_condition(&status.conditions, PROGRESSING),
-    );
+    let (message, reason) = (&status.message, super::operation::reason(operation));
+    let is_source = |entry: &OperationMachine| {
+        entry.phase == OperationPhase::Running && Some(entry.reason) == reason
+    };
     let is_repeated = operation.phase() == OperationPhase::Running
-        && working(operation).any(|entry| progressing.is_some_and(|c| c.reason == entry.reason));
+        && operation.is_rollout()
+        && operation.entries().iter().any(is_source);
     let is_filler = is_starting(operation) || is_between_machines(operation);
     (!message.is_empty() && !is_repeated && !is_filler).then_some(message.as_str())
-}
-
-fn working(operation: &TalosOperation) -> impl Iterator<Item = &OperationMachine> {
-    let entries = operation.entries().iter();
-    entries.filter(move |entry| operation.is_rollout() && entry.phase == OperationPhase::Running)
 }
 
 /// The seconds left, from the median time of a machine and the highest concurrency so far.

@@ -7,6 +7,7 @@ use anstyle::AnsiColor;
 use ichor_api::cluster::{EtcdStatus, RoleCounts};
 use ichor_api::conditions::{
     BlockedReason, ClusterReason, READY, REMOVAL, SCHEDULABLE, SchedulableReason, TRANSITIONING,
+    TRIAL_UNHEALTHY,
 };
 use ichor_api::operation::NodeAction;
 use ichor_api::upgrade::Component;
@@ -201,11 +202,10 @@ fn transition_line(cluster: &TalosCluster, clock: Clock) -> String {
 
 /// Renders the cluster details that help with troubleshooting.
 fn details(group: &Group<'_>, cluster: &TalosCluster, clock: Clock) -> Vec<String> {
-    let status = cluster.status.as_ref();
     let control_planes = counts(group, MachineRole::ControlPlane);
     let workers = counts(group, MachineRole::Worker);
-    let etcd = etcd_line(status.and_then(|s| s.etcd.as_ref()), clock);
-    let lock = lock_line(status.and_then(|s| s.lock.as_ref()), clock);
+    let etcd = etcd_line(group.etcd(), clock);
+    let lock = lock_line(group.status().and_then(|s| s.lock.as_ref()), clock);
     vec![
         format!("Control planes:  {control_planes}"),
         format!("Workers:         {workers}"),
@@ -261,7 +261,6 @@ fn mixed_versions(group: &Group<'_>) -> Vec<Component> {
 fn machine_table(
     group: &Group<'_>,
     machines: &[&TalosMachine],
-    etcd: Option<&EtcdStatus>,
     format: &Format,
     wide: bool,
 ) -> Table {
@@ -289,36 +288,28 @@ fn machine_table(
         if is_cordoned(machine) && state != SchedulableReason::Cordoned.as_str() {
             state.push_str(",Cordoned");
         }
+        let version = |component| {
+            running_version(machine, component)
+                .unwrap_or_default()
+                .to_owned()
+        };
+        let created = machine.metadata.creation_timestamp.as_ref();
         let mut row = vec![
             name_of(&machine.metadata).to_owned(),
             machine.spec.role.as_str().to_owned(),
             state,
-            etcd_word(machine, etcd).to_owned(),
-            format
-                .clock
-                .age(machine.metadata.creation_timestamp.as_ref()),
+            etcd_word(machine, group.etcd()).to_owned(),
+            format.clock.age(created),
             machine.spec.address.clone(),
             node_of(machine).unwrap_or_default(),
         ];
-        row.splice(
-            3..3,
-            mixed.iter().map(|component| {
-                running_version(machine, *component)
-                    .unwrap_or_default()
-                    .to_owned()
-            }),
-        );
+        row.splice(3..3, mixed.iter().copied().map(version));
         if wide {
             let identity = machine.identity();
-            let status = machine.status.as_ref();
             row.extend([
                 identity.etcd_member_id.unwrap_or_default(),
-                status
-                    .and_then(|s| s.talos_version.clone())
-                    .unwrap_or_default(),
-                status
-                    .and_then(|s| s.kubernetes_version.clone())
-                    .unwrap_or_default(),
+                version(Component::Talos),
+                version(Component::Kubernetes),
                 identity.hardware_uuid.unwrap_or_default(),
             ]);
         }
@@ -362,11 +353,8 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
         && !group.machines.iter().any(|m| is_ready(m))
         && group.machines.iter().any(is_unchecked);
     if cluster.status.is_none() || is_adopting {
-        return told(
-            AnsiColor::Yellow,
-            "new",
-            ": waiting for the agent's first report.",
-        );
+        let rest = ": waiting for the agent's first report.";
+        return told(AnsiColor::Yellow, "new", rest);
     }
     if reachability::is_site_cut_off(group) {
         let rest = ": the agent cannot reach any machine, so the state of etcd is unknown.";
@@ -406,15 +394,9 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
         told(AnsiColor::Yellow, "waiting", &rest)
     } else if let Some(activity) = activity(group) {
         told(AnsiColor::Green, &activity, &quorum)
-    } else if let Some(machine) = group
-        .machines
-        .iter()
-        .find(|m| m.is(ichor_api::conditions::TRIAL_UNHEALTHY))
-    {
-        let rest = format!(
-            ": {} has not passed its checks{quorum}",
-            name_of(&machine.metadata)
-        );
+    } else if let Some(machine) = group.machines.iter().find(|m| m.is(TRIAL_UNHEALTHY)) {
+        let machine = name_of(&machine.metadata);
+        let rest = format!(": {machine} has not passed its checks{quorum}");
         told(AnsiColor::Yellow, "trying a patch", &rest)
     } else {
         let rollout = unfinished_rollout(group, format.clock).unwrap_or_default();
@@ -425,11 +407,8 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
 /// Mentions a rollout while none of its machines is in flight.
 fn unfinished_rollout(group: &Group<'_>, clock: Clock) -> Option<String> {
     let operation = group.rollouts().next()?;
-    let state = group
-        .change_of(operation, clock.now)?
-        .state
-        .as_str()
-        .to_lowercase();
+    let change = group.change_of(operation, clock.now)?;
+    let state = change.state.as_str().to_lowercase();
     Some(format!("; {} {state}", action(operation)))
 }
 
@@ -535,9 +514,9 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         if silent || matters.iter().any(|matter| matter.is_urgent(group)) {
             trouble_in.push(group.namespace);
         }
+        let here = format.given.at(group.namespace);
         if findings::restore_hold(group).is_some() {
             let resume = ichor("resume", format_args!("tcl/{}", group.name));
-            let here = format.given.at(group.namespace);
             lines.push(format!(
                 "Cancel any unwanted work, then let the rest run: {resume}{here}"
             ));
@@ -546,24 +525,13 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
             lines.push(String::new());
             lines.extend(escaped(details(group, cluster, format.clock)));
         }
-        let etcd = group.etcd();
-        if let Some(etcd) = etcd {
-            lines.extend(databases(
-                etcd,
-                &format.given.at(group.namespace),
-                format,
-                wide,
-            ));
+        if let Some(etcd) = group.etcd() {
+            lines.extend(databases(etcd, &here, format, wide));
         }
-        let workers = Group {
-            machines: group
-                .machines
-                .iter()
-                .copied()
-                .filter(|m| !m.is_control_plane())
-                .collect(),
-            ..Group::default()
-        };
+        let mut workers = Group::default();
+        workers
+            .machines
+            .extend(group.machines.iter().filter(|m| !m.is_control_plane()));
         let lists_all =
             wide || (group.machines.len() <= ROWS && !mixed_versions(&workers).is_empty());
         let is_quiet = |machine: &&TalosMachine| {
@@ -581,7 +549,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         let (quiet, telling): (Vec<_>, Vec<_>) = group.machines.iter().partition(|m| is_quiet(m));
         if !telling.is_empty() {
             lines.push(String::new());
-            let table = machine_table(group, &telling, etcd, format, wide);
+            let table = machine_table(group, &telling, format, wide);
             let fit = if wide { Table::folded } else { Table::fitting };
             lines.extend(fit(&table, format.width));
         }
@@ -636,15 +604,9 @@ fn first_step(matters: &[Finding<'_>], group: &Group<'_>, format: &Format) -> Ve
     // Only `why` reads the storage, and so knows whether the data can be moved instead of lost.
     let first = first.filter(|matter| matter.wait.reason != BlockedReason::LocalData);
     let advice = first.and_then(|matter| advice::of(matter, group, format).first());
-    let advice = advice.filter(|advice| {
-        advice
-            .command
-            .iter()
-            .all(|command| !command.starts_with("kubectl ichor why"))
-    });
-    advice.map_or_else(Vec::new, |advice| {
-        std::iter::once(String::new())
-            .chain(advice.lines())
-            .collect()
-    })
+    let is_why = |command: &String| command.starts_with("kubectl ichor why");
+    match advice.filter(|advice| !advice.command.iter().any(is_why)) {
+        Some(advice) => [String::new()].into_iter().chain(advice.lines()).collect(),
+        None => Vec::new(),
+    }
 }

@@ -93,15 +93,16 @@ pub fn changes<K: Namespaced>(
                         failing_since = Instant::now();
                     }
                     let is_restart = is_restart(&error) && failing_since.elapsed() < SHUTDOWN;
-                    match trouble(error, &list, &watch) {
-                        Ok(transient) => {
+                    let cause = chain(&error);
+                    match lasting_error(error, &list, &watch) {
+                        None => {
                             outage.note();
-                            (!is_restart).then_some(Ok(transient))
+                            (!is_restart).then_some(Ok(Change::Interrupted(cause)))
                         }
-                        Err(error) if outage.is_recent() => {
+                        Some(error) if outage.is_recent() => {
                             Some(Ok(Change::Interrupted(error.to_string())))
                         }
-                        Err(error) => Some(Err(error)),
+                        Some(error) => Some(Err(error)),
                     }
                 }
             };
@@ -122,21 +123,16 @@ fn is_restart(error: &watcher::Error) -> bool {
 }
 
 /// Forbidden and not-found errors end the watch. All other errors are retried.
-fn trouble<K>(error: watcher::Error, list: &Request, watch: &Request) -> Result<Change<K>, Error> {
-    let told = chain(&error);
+fn lasting_error(error: watcher::Error, list: &Request, watch: &Request) -> Option<Error> {
     let (request, source) = match error {
         watcher::Error::InitialListFailed(source) => (list, source),
         watcher::Error::WatchStartFailed(source) | watcher::Error::WatchFailed(source) => {
             (watch, source)
         }
-        _ => return Ok(Change::Interrupted(told)),
+        _ => return None,
     };
     let error = Error::api(request.clone(), source);
-    if error.is_forbidden() || error.is_not_found() {
-        Err(error)
-    } else {
-        Ok(Change::Interrupted(told))
-    }
+    (error.is_forbidden() || error.is_not_found()).then_some(error)
 }
 
 #[cfg(test)]

@@ -2,9 +2,8 @@
 
 use ichor_yaml_edit::File;
 
-use super::{Editor, broken, check_unencrypted};
+use super::{Editor, broken, check_unencrypted, side_effect};
 use crate::git::build::Build;
-use crate::git::locate::abridged;
 use crate::git::past::{Earlier, Text, content};
 use crate::git::{Cause, Change, Error};
 
@@ -14,14 +13,7 @@ impl<'e> Editor<'e> {
             self.object = &earlier.object;
             let before = self.build(None).await?;
             let after = self.restore_one(earlier, &before).await?;
-            let mut others = before.others_changed(&after);
-            others.retain(|other| {
-                all.iter()
-                    .all(|own| *other != format!("{} {}", own.object.kind, own.object.name))
-            });
-            let cause = broken(&before, &after)
-                .or_else(|| (!others.is_empty()).then(|| Cause::OtherObjects(abridged(others))));
-            if let Some(cause) = cause {
+            if let Some(cause) = side_effect(&before, &after, all) {
                 return Err(cause.at(&self.files.iter().cloned().collect::<Vec<_>>().join(", ")));
             }
         }
@@ -36,21 +28,15 @@ impl<'e> Editor<'e> {
     ) -> Result<Build<'e>, Error> {
         let value = |build: &Build<'_>| content(build.found().map(|found| found.1));
         let wanted = content(earlier.value.as_ref());
-        if let Some(old) = earlier
-            .manifest
-            .as_ref()
-            .filter(|_| value(before) != wanted)
+        if let Some(old) = &earlier.manifest
+            && value(before) != wanted
         {
             self.restore_manifest(old, before).await?;
         }
         let mut build = self.build(Some(before)).await?;
         for (file, old) in &earlier.inputs {
-            let Some(current) = self
-                .checkout
-                .read(file)
-                .ok()
-                .filter(|_| value(&build) != wanted)
-            else {
+            let current = self.checkout.read(file).ok();
+            let Some(current) = current.filter(|_| value(&build) != wanted) else {
                 continue;
             };
             self.checkout.write(file, Some(old))?;
@@ -84,19 +70,14 @@ impl<'e> Editor<'e> {
     async fn restore_manifest(&mut self, old: &Text, build: &Build<'e>) -> Result<(), Error> {
         let unreadable = || Cause::Formatting.at(&old.file);
         let parsed = File::read(&old.content).ok_or_else(unreadable)?;
-        let (text, value) = (
-            parsed.document(old.document).ok_or_else(unreadable)?,
-            parsed.values().swap_remove(old.document),
-        );
-        let place = match build.found() {
-            Some((rendered, found)) => self
-                .checkout
-                .manifests(rendered, found)?
-                .into_iter()
-                .find(|own| own.item.is_none()),
-            None => None,
+        let text = parsed.document(old.document).ok_or_else(unreadable)?;
+        let value = parsed.values().swap_remove(old.document);
+        let manifests = match build.found() {
+            Some((rendered, found)) => self.checkout.manifests(rendered, found)?,
+            None => Vec::new(),
         };
-        let file = place.as_ref().map_or(&old.file, |own| &own.file);
+        let place = manifests.iter().find(|manifest| manifest.item.is_none());
+        let file = place.map_or(&old.file, |own| &own.file);
         let current = self.checkout.read(file).unwrap_or_default();
         let documents = File::read(&current).ok_or_else(|| Cause::Formatting.at(file))?;
         let values = documents.values();
@@ -105,7 +86,7 @@ impl<'e> Editor<'e> {
             .and(check_unencrypted(file, &current))
             .is_err();
         let is_alone = parsed.values().len() == 1 && values.len() == usize::from(place.is_some());
-        let restored = match &place {
+        let restored = match place {
             _ if values.contains(&value) => None,
             _ if is_encrypted || is_alone => Some(old.content.clone()),
             Some(place) => Some(documents.with_text(place.document, text)),
@@ -117,11 +98,6 @@ impl<'e> Editor<'e> {
             )),
         };
         if let Some(restored) = restored {
-            self.checkout
-                .folder()
-                .join(file)
-                .parent()
-                .map_or(Ok(()), std::fs::create_dir_all)?;
             self.save(file, Some(&restored)).await?;
         }
         let is_listed = build

@@ -8,11 +8,11 @@ use ichor_manifests::KINDS;
 use serde_json::Value;
 
 use super::documents::{self, Documents, Unreadable};
-use super::{Manifest, Manifests, Place, is_relevant, mentions_ichor};
+use super::{Manifest, Manifests, Place, failed, is_relevant, mentions_ichor};
 use crate::git::build::{ORIGIN, kustomize, origin};
-use crate::git::files::{Index, check_aliases, join};
+use crate::git::files::{self, Index, check_aliases, directory_of, join};
 use crate::git::items;
-use crate::git::patch_file::temporary;
+use crate::git::patch_file::temporary_folder;
 use crate::git::tree::{Gap, Tree, is_kustomization};
 use crate::ui::error::Error;
 use crate::ui::io::Env;
@@ -25,16 +25,9 @@ pub(super) async fn build(
     env: &Env,
 ) -> Result<(), Error> {
     let inputs = inputs(place, file)?;
-    let copy = tempfile::Builder::new()
-        .prefix("ichor-")
-        .tempdir_in(temporary(env));
-    let copy = copy.map_err(|error| failed(&error.into()))?;
+    let copy = temporary_folder(env).map_err(|error| failed(&error.into()))?;
     let write = |file: &str, text: &str| {
-        let path = copy.path().join(file);
-        let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-        created
-            .and_then(|()| std::fs::write(path, text))
-            .map_err(|error| failed(&error.into()))
+        files::write(copy.path(), file, text).map_err(|error| failed(&error.into()))
     };
     for (file, text) in &inputs {
         write(file, text)?;
@@ -164,14 +157,6 @@ fn unlisted(
 fn without_quotation(error: &str) -> &str {
     let starts = [" with config", " from [patch", "`", "{", "map["].map(|mark| error.find(mark));
     &error[..starts.into_iter().flatten().min().unwrap_or(error.len())]
-}
-
-fn failed(error: &crate::git::Error) -> Error {
-    Error::failed(error.to_string()).note(error.next())
-}
-
-fn directory_of(file: &str) -> &str {
-    file.rsplit_once('/').unwrap_or_default().0
 }
 
 /// Moving an object to another file does not change it.

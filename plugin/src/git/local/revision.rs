@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use ichor_text::printable;
 use tempfile::TempDir;
 
-use super::Place;
-use crate::git::checkout::NOT_OURS;
-use crate::git::patch_file::temporary;
-use crate::git::process::{command, ended, said};
+use super::{Place, failed};
+use crate::git::patch_file::temporary_folder;
+use crate::git::process::{ended, git_command, said};
 use crate::ui::error::Error;
 use crate::ui::io::Env;
 
@@ -34,39 +33,21 @@ impl Revision {
             );
             return Err(Error::failed(printable(&message)));
         }
-        let folder = tempfile::Builder::new()
-            .prefix("ichor-")
-            .tempdir_in(temporary(env));
-        let folder =
-            folder.map_err(|error| Error::failed(crate::git::Error::from(error).to_string()))?;
+        let folder = temporary_folder(env)
+            .map_err(|error| Error::failed(crate::git::Error::from(error).to_string()))?;
         let git = async |args: &[&str]| {
-            let mut git = command("git", env, repository);
-            for variable in NOT_OURS {
-                git.env_remove(variable);
-            }
+            let mut git = git_command(env, repository, "none");
             // With an index of its own, git leaves the repository as it is.
             git.env("GIT_INDEX_FILE", folder.path().join("index"))
-                .env("GIT_ALLOW_PROTOCOL", "none")
-                .env("GIT_LFS_SKIP_SMUDGE", "1")
-                .args([
-                    "-c",
-                    "core.splitIndex=false",
-                    "-c",
-                    "core.sparseCheckout=false",
-                    "-c",
-                    "core.fsmonitor=false",
-                    "-c",
-                    "core.hooksPath=/dev/null",
-                ])
+                .args(["-c", "core.splitIndex=false", "-c", "core.fsmonitor=false"])
+                .args(["-c", "core.sparseCheckout=false"])
+                .args(["-c", "core.hooksPath=/dev/null"])
                 .args(args);
-            let output = ended(git, "")
-                .await
-                .map_err(|error| Error::failed(error.to_string()).note(error.next()))?;
+            let output = ended(git, "").await.map_err(|error| failed(&error))?;
             if !output.status.success() {
+                let (reference, cause) = (printable(reference), said(&output.stderr));
                 return Err(Error::failed(format!(
-                    "failed to read {}: {}",
-                    printable(reference),
-                    said(&output.stderr)
+                    "failed to read {reference}: {cause}"
                 )));
             }
             Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
@@ -84,12 +65,8 @@ impl Revision {
         let commit = found.map_err(|_| missing(reference, is_shallow))?;
         let files = folder.path().join("files");
         git(&["read-tree", &commit]).await?;
-        let unpacked = git(&[
-            "checkout-index",
-            "--all",
-            &format!("--prefix={}/", files.display()),
-        ])
-        .await;
+        let prefix = format!("--prefix={}/", files.display());
+        let unpacked = git(&["checkout-index", "--all", &prefix]).await;
         unpacked.map_err(|error| error.note("A partial clone lacks the files of other commits. To get them: git fetch --refetch --no-filter"))?;
         let files = files.canonicalize().unwrap_or(files);
         Ok(Self {

@@ -65,7 +65,7 @@ impl Case {
                 expected
             );
         }
-        self.checkout.restore().await.unwrap();
+        self.checkout.reset("HEAD").await.unwrap();
         prepared.notes
     }
 

@@ -203,7 +203,7 @@ async fn the_search_starts_at_the_synced_revision() {
     history.commit(&[(FILE, Some(&first))]);
     let (past, checkout) = history.undo(&synced).await.unwrap();
     assert_eq!(
-        (past.commit.id, checkout.staged().await.unwrap()),
+        (past.commit.id, checkout.staged_since("HEAD").await.unwrap()),
         (synced[0].clone(), String::new())
     );
 }

@@ -82,7 +82,7 @@ fn images<'a>(
     cluster: &'a TalosCluster,
     members: &[&'a TalosMachine],
 ) -> Vec<(Image<'a>, Vec<&'a TalosMachine>)> {
-    let mut images: Vec<(Image<'a>, Vec<&'a TalosMachine>)> = Vec::new();
+    let mut images = Vec::new();
     for hop in &plan.hops {
         for planned in &hop.machines {
             let machine = members
@@ -102,13 +102,10 @@ fn images<'a>(
                 version: &hop.to,
                 listed,
             };
-            match images.iter_mut().find(|(other, _)| *other == image) {
-                Some((_, users)) => users.push(machine),
-                None => images.push((image, vec![machine])),
-            }
+            images.push((image, machine));
         }
     }
-    images
+    crate::plan::grouped(images)
 }
 
 async fn lacking(

@@ -1,6 +1,6 @@
 //! Adds to an upgrade's plan what the clients of the cluster will notice.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine, names};
@@ -58,15 +58,7 @@ async fn describe_drains(
     machines: &[TalosMachine],
 ) -> Result<(), Error> {
     let by_name: BTreeMap<_, _> = machines.iter().map(|m| (name_of(&m.metadata), m)).collect();
-    let mut drained = BTreeSet::from_iter(preview.plan.staged_reboots.clone());
-    for hop in preview
-        .plan
-        .hops
-        .iter()
-        .filter(|hop| hop.component == Component::Talos)
-    {
-        drained.extend(hop.machines.iter().map(|m| m.name.clone()));
-    }
+    let drained = super::obstacles::rebooted(&preview.plan);
     let policies: BTreeMap<_, _> = drained
         .iter()
         .filter_map(|name| {
@@ -102,17 +94,10 @@ fn describe_api(preview: &mut Preview, cluster: &TalosCluster, machines: &[Talos
         .iter()
         .filter(|m| m.is_control_plane() && may_be_member(m))
         .collect();
-    let changed: Vec<_> = preview
-        .plan
-        .hops
-        .iter()
-        .filter(|hop| {
-            hop.machines.iter().any(|planned| {
-                control_planes
-                    .iter()
-                    .any(|m| name_of(&m.metadata) == planned.name)
-            })
-        })
+    let is_control_plane = |name: &str| control_planes.iter().any(|m| name_of(&m.metadata) == name);
+    let hops = preview.plan.hops.iter();
+    let changed: Vec<_> = hops
+        .filter(|hop| hop.machines.iter().any(|m| is_control_plane(&m.name)))
         .map(|hop| hop.component)
         .collect();
     if changed.is_empty() {

@@ -141,19 +141,18 @@ impl Patch {
             lines.push(format!("{name} targets no approved machines."));
         }
         for group in &self.groups {
-            let machines: Vec<_> = group.machines.iter().map(String::as_str).collect();
+            let machines = &group.machines;
             lines.push(format!(
                 "{name} on {}: {}",
                 count(machines.len(), "machine"),
-                abridged(&machines, 20)
+                abridged(machines, 20)
             ));
             let mut table = Table::new(["PATH", "ACTION", "EFFECT", "NOTE"]);
             for change in &group.changes {
-                let effect = match change.action {
-                    Action::Unchanged | Action::Held | Action::Overridden | Action::Release => {
-                        "-".to_owned()
-                    }
-                    _ => format!("{:?}", change.effect),
+                let effect = if change.action.is_sent() {
+                    format!("{:?}", change.effect)
+                } else {
+                    "-".to_owned()
                 };
                 table.row([
                     change.path.clone(),
@@ -188,12 +187,14 @@ impl Patch {
 }
 
 impl Report {
+    fn changes(&self) -> impl Iterator<Item = &Change> {
+        let groups = self.patches.iter().flat_map(|patch| &patch.groups);
+        groups.flat_map(|group| &group.changes)
+    }
+
     /// The paths of the changes for which `which` is true.
     pub fn paths(&self, which: impl Fn(&Change) -> bool) -> Vec<&str> {
-        let groups = self.patches.iter().flat_map(|patch| &patch.groups);
-        let changes = groups
-            .flat_map(|group| &group.changes)
-            .filter(|own| which(own));
+        let changes = self.changes().filter(|change| which(change));
         let paths: BTreeSet<_> = changes.map(|change| change.path.as_str()).collect();
         paths.into_iter().collect()
     }
@@ -204,12 +205,7 @@ impl Report {
             .iter()
             .map(|patch| patch.lines(width))
             .collect();
-        let mut changes = self
-            .patches
-            .iter()
-            .flat_map(|patch| &patch.groups)
-            .flat_map(|group| &group.changes);
-        if changes.any(|change| change.action == Action::Set) {
+        if self.changes().any(|change| change.action == Action::Set) {
             paragraphs.push(vec![
                 "Set has no effect on a machine that already has the value.".to_owned(),
             ]);
