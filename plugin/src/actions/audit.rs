@@ -19,13 +19,10 @@ pub struct AuditRecord {
     pub actor: String,
     /// `approve`, `approve-override`, ….
     pub action: String,
-    /// The target object.
     pub object: ObjectReference,
     /// The time on the API server's clock, to the second.
     pub time: String,
-    /// The pull request, if there is one.
     pub pull_request: Option<PullRequestReference>,
-    /// Additional information, if there is any.
     pub notice: Option<String>,
     #[serde(flatten)]
     pub gitops: GitOpsReport,
@@ -90,11 +87,8 @@ impl From<&git::Error> for GitResult {
 /// A reference to an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ObjectReference {
-    /// Kind.
     pub kind: String,
-    /// Namespace.
     pub namespace: String,
-    /// Name.
     pub name: String,
 }
 

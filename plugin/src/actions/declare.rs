@@ -125,18 +125,14 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
             declared.notes.push(note);
             continue;
         }
-        let mut addresses = node
-            .status
-            .iter()
-            .flat_map(|s| s.addresses.iter().flatten());
-        let Some(address) = addresses.find(|a| a.type_ == "InternalIP") else {
+        let Some(address) = internal_address(node) else {
             let note = format!(
                 "Node {name} was skipped because it has no InternalIP. Add it with kubectl ichor add."
             );
             declared.notes.push(note);
             continue;
         };
-        let address = address.address.as_str();
+
         let mut labels = node.metadata.labels.iter().flatten();
         let role = if labels.any(|(key, _)| key == CONTROL_PLANE) {
             control_planes.push(address);
@@ -177,6 +173,12 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
     declared.control_planes = control_planes.into_iter().map(str::to_owned).collect();
     declared.objects.extend(machines);
     Ok(declared)
+}
+
+/// The Node's first InternalIP.
+pub fn internal_address(node: &Node) -> Option<&str> {
+    let mut addresses = node.status.as_ref()?.addresses.iter().flatten();
+    Some(&addresses.find(|a| a.type_ == "InternalIP")?.address)
 }
 
 /// Adds a Talos ServiceAccount that fills `secret`, or else the commands that create the Secret.

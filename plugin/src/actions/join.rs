@@ -13,9 +13,9 @@ use ichor_diagnosis::findings;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 
+use crate::client::consent::Consent;
 use crate::client::resources;
 use crate::client::session::Session;
-use crate::client::consent::Consent;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 use crate::view::config::base;

@@ -17,6 +17,7 @@ use ichor_text::shell::Command;
 use crate::actions::audit;
 use crate::actions::gated::{self};
 use crate::actions::write::Call;
+use crate::client::consent::Consent;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::{DryRun, Session};
@@ -24,7 +25,6 @@ use crate::client::target::find;
 use crate::client::tracking::is_in_git;
 use crate::plan::write::Action;
 use crate::plan::{self, gather};
-use crate::client::consent::Consent;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::view::{removal, render};
@@ -165,13 +165,6 @@ impl<'a> Remove<'a> {
         format!("talosmachine.{} {:?} {what}{dry}", names::GROUP, self.name)
     }
 
-    /// Prints the result as text or as a name.
-    fn done(&self, io: &mut Io<'_>, what: &str) {
-        if !io.name("TalosMachine", &self.name) {
-            io.out_lines([self.result_line(what)]);
-        }
-    }
-
     /// Prints a result that does not involve Git, in any format.
     async fn report(
         &self,
@@ -219,11 +212,8 @@ impl<'a> Remove<'a> {
                 "The data of these volumes"
             };
             // Require a different phrase than the next prompt, so that the user reads both.
-            self.confirm(
-                io,
-                &format!("{subject} will be LOST: {}.", printable(&claims)),
-                "lose it",
-            )?;
+            let warning = format!("{subject} will be LOST: {}.", printable(&claims));
+            self.confirm(io, &warning, "lose it")?;
             self.accepted.append(&mut plan.lost);
             plan = without;
         }
@@ -241,29 +231,17 @@ impl<'a> Remove<'a> {
         let is_about_data = plan.blocking().first().is_some_and(|check| {
             check.reason() == Some(ichor_api::conditions::BlockedReason::LocalData)
         });
-        let moves = plan
-            .next
-            .clone()
-            .filter(|_| is_about_data)
-            .and_then(|mut next| next.alternatives.pop().map(|_| next));
-        let moves: String = moves
-            .into_iter()
-            .flat_map(Advice::lines)
-            .map(|line| line + "\n")
-            .collect();
-        let next = plan
-            .next
-            .filter(|next| !next.command.as_ref().is_some_and(removes));
+        let moves = plan.next.clone().filter(|_| is_about_data);
+        let moves = as_text(moves.and_then(|mut next| next.alternatives.pop().map(|_| next)));
+        let next = as_text(
+            plan.next
+                .filter(|next| !next.command.as_ref().is_some_and(removes)),
+        );
         let (verb, noun, doing) = if self.args.afterward == Afterward::Unapproved {
             ("reset", "reset", "resetting")
         } else {
             ("remove", "removal", "removing")
         };
-        let next: String = next
-            .into_iter()
-            .flat_map(Advice::lines)
-            .map(|line| line + "\n")
-            .collect();
         let name = &self.name;
         let message = match plan.verdict {
             Verdict::Proceed => return Ok(()),
@@ -286,11 +264,8 @@ impl<'a> Remove<'a> {
                 next.trim_end()
             ),
         };
-        Err(Error::blocked(
-            plan.verdict == Verdict::Refuse,
-            reasons,
-            message,
-        ))
+        let is_refused = plan.verdict == Verdict::Refuse;
+        Err(Error::blocked(is_refused, reasons, message))
     }
 
     /// Continues only if the user types `word`.
@@ -301,13 +276,9 @@ impl<'a> Remove<'a> {
     async fn begin(&mut self, machine: TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
         self.plan(&machine, io).await?;
         if self.session.dry_run == DryRun::Client {
-            self.report(
-                &machine,
-                &Action::DeleteMachine.audit(false),
-                "would be removed",
-                io,
-            )
-            .await?;
+            let action = Action::DeleteMachine.audit(false);
+            self.report(&machine, &action, "would be removed", io)
+                .await?;
             return Ok(exit::DONE);
         }
         Box::pin(self.decided(machine, self.gated(), false, io)).await
@@ -333,13 +304,9 @@ impl<'a> Remove<'a> {
         if answers.is_empty() && !keeps_data && self.accepted.is_empty() {
             let is_text = io.is_text();
             if !is_text {
-                self.report(
-                    &machine,
-                    &Action::DeleteMachine.audit(false),
-                    "is already being removed",
-                    io,
-                )
-                .await?;
+                let action = Action::DeleteMachine.audit(false);
+                self.report(&machine, &action, "is already being removed", io)
+                    .await?;
             }
             if self.args.watch || !is_text {
                 return self.follow(&machine, io).await;
@@ -351,22 +318,12 @@ impl<'a> Remove<'a> {
         }
         self.plan(&machine, io).await?;
 
-        self.confirm(
-            io,
-            &format!(
-                "The removal of {} will resume, and the machine will be WIPED.",
-                self.name
-            ),
-            &self.name,
-        )?;
-        let machine = self
-            .annotate(machine, &|m| {
-                Ok(consents_for(m)
-                    .into_iter()
-                    .chain(self.data_loss(m))
-                    .collect())
-            })
-            .await?;
+        let name = &self.name;
+        let warning = format!("The removal of {name} will resume, and the machine will be WIPED.");
+        self.confirm(io, &warning, name)?;
+        let consents =
+            |m: &TalosMachine| Ok([consents_for(m), Vec::from_iter(self.data_loss(m))].concat());
+        let machine = self.annotate(machine, &consents).await?;
         self.report(&machine, RESUME, "removal resumed", io).await?;
         self.follow(&machine, io).await
     }
@@ -419,6 +376,12 @@ impl<'a> Remove<'a> {
         }
         self.follow(&machine, io).await
     }
+}
+
+/// The lines of `advice`, each with its line break.
+fn as_text(advice: Option<Advice>) -> String {
+    let lines = advice.into_iter().flat_map(Advice::lines);
+    lines.map(|line| line + "\n").collect()
 }
 
 /// Returns the annotations that resume a held removal, or none if it is not held.

@@ -9,15 +9,29 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use crate::actions::start;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
+use crate::plan::selection::Selection;
 use crate::plan::snapshot::Snapshot;
 use crate::plan::{gather, rollout};
 use crate::ui::error::Error;
 use crate::ui::io::Io;
 use crate::view::render;
 use crate::watch::wait;
+use ichor_api::operation::{RollbackOperation, TalosOperationSpec};
 
 /// How many machines an operation can name.
 pub const MOST_NAMES: usize = 256;
+
+/// The request to roll back `machines` of `cluster`.
+pub fn rollback_spec(
+    cluster: &str,
+    selection: Selection<'_>,
+    machines: &[TalosMachine],
+) -> TalosOperationSpec {
+    let (mut spec, target) = (TalosOperationSpec::default(), selection.target(machines));
+    cluster.clone_into(&mut spec.cluster_ref.name);
+    spec.rollback = Some(RollbackOperation { target });
+    spec
+}
 
 pub enum Ignored {
     None,

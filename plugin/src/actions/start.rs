@@ -13,9 +13,9 @@ use ichor_text::printable;
 use kube::api::ObjectMeta;
 
 use crate::client::access;
+use crate::client::consent::Consent;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::client::consent::Consent;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 

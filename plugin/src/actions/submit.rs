@@ -79,13 +79,8 @@ impl Submission<'_> {
 
     /// Reports on the operation that [`Self::existing`] found.
     pub async fn attach(&self, operation: TalosOperation, io: &mut Io<'_>) -> Result<u8, Error> {
-        Box::pin(report(
-            self.session,
-            operation,
-            "already exists; no changes were made",
-            io,
-        ))
-        .await
+        let result = "already exists; no changes were made";
+        Box::pin(report(self.session, operation, result, io)).await
     }
 
     /// The object to create.

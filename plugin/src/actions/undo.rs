@@ -11,13 +11,15 @@ use ichor_diagnosis::history::{self, PatchSummary};
 use ichor_upgrade::undo::{Facts, component, inferred};
 
 use super::audit::AuditRecord;
+use crate::client::consent::Consent;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::client::consent::Consent;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
 use crate::view::undo::Report;
+use ichor_diagnosis::findings::patch::pending;
+use std::collections::BTreeSet;
 
 /// The flags of the command.
 #[derive(Clone, Copy, Debug, Default)]
@@ -89,21 +91,20 @@ impl Scene {
             history::update(&mut history, &group, summaries, session.clock().now);
             let mut machines: Vec<_> = group.machines.iter().copied().cloned().collect();
             machines.sort_by_key(TalosMachine::is_control_plane);
-            let patches = objects
-                .patches
-                .iter()
-                .filter(|p| p.spec.cluster_ref.name == group.name);
-            let mut upgrades = history
+            let mut patches = objects.patches.clone();
+            patches.retain(|patch| patch.spec.cluster_ref.name == group.name);
+            let is_talos = |change: &&ChangeRecord| component(change) == Some(Component::Talos);
+            let is_recorded = history
                 .changes
                 .iter()
-                .filter(|c| component(c) == Some(Component::Talos));
-            let is_recorded = upgrades.any(|upgrade| !upgrade.machines.is_empty());
+                .filter(is_talos)
+                .any(|upgrade| !upgrade.machines.is_empty());
             Some(Self {
                 unrecorded: inferred(&group.machines).filter(|_| !is_recorded),
                 cluster: group.cluster?.clone(),
                 machines,
                 operations: group.operations.iter().copied().cloned().collect(),
-                patches: patches.cloned().collect(),
+                patches,
                 history,
             })
         });
@@ -112,6 +113,16 @@ impl Scene {
 
     pub fn name(&self) -> &str {
         name_of(&self.cluster.metadata)
+    }
+
+    /// The recorded changes, newest first.
+    fn changes(&self) -> impl Iterator<Item = &ChangeRecord> {
+        self.history.changes.iter().rev()
+    }
+
+    /// The patches with unsent changes.
+    fn pending(&self) -> BTreeSet<&str> {
+        pending(&self.patches, &Vec::from_iter(&self.machines))
     }
 
     pub fn facts(&self) -> Facts<'_> {

@@ -7,10 +7,10 @@ use ichor_api::upgrade::Component;
 use ichor_api::upgrade::InstallerChoice;
 
 use crate::actions::write::flow::GatedWrite;
+use crate::client::consent::Consent;
 use crate::git::Change;
 use crate::plan::upgrade::Preview;
 use crate::plan::write::Action;
-use crate::client::consent::Consent;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::ui::output;
@@ -29,19 +29,16 @@ pub async fn submit(
         } else {
             "installers"
         };
+        let lines = preview.lines(false);
         if session.is_dry() {
-            io.out_lines(preview.lines(false));
+            io.out_lines(&lines);
         } else {
-            io.note(&preview.lines(false).join("\n"));
+            io.note(&lines.join("\n"));
         }
         if preview.is_blocked() && !queue {
             io.note(&format!("\nNothing was changed. To set the {what} anyway, so that the upgrade starts once it is possible, add --queue."));
             let reasons: BTreeSet<_> = preview.plan.blockers.iter().map(|b| b.reason).collect();
-            let blocked = Error::blocked(
-                false,
-                reasons.into_iter().collect(),
-                preview.lines(false).join("\n"),
-            );
+            let blocked = Error::blocked(false, Vec::from_iter(reasons), lines.join("\n"));
             output::blocked(io, &blocked);
             return Ok(exit::WAIT);
         }

@@ -7,6 +7,7 @@ use crate::client::resources;
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
+use ichor_api::names::{AGENT_APP, AGENT_NAMESPACE};
 
 /// The plugin's own version.
 pub const CLIENT: &str = env!("CARGO_PKG_VERSION");
@@ -56,74 +57,53 @@ fn client() -> Client {
 
 /// Prints only the plugin's version.
 pub fn client_only(io: &mut Io<'_>) -> Result<u8, Error> {
-    show(
-        &Versions {
-            client_version: client(),
-            agent: None,
-            server_version: None,
-        },
-        io,
-    )
+    Versions {
+        client_version: client(),
+        agent: None,
+        server_version: None,
+    }
+    .show(io)
 }
 
 /// Prints the versions of the plugin, the agent and the API server.
 pub async fn run(session: &Session, io: &mut Io<'_>) -> Result<u8, Error> {
-    let namespace = ichor_api::names::AGENT_NAMESPACE;
-    let name = ichor_api::names::AGENT_APP;
-    let (server, agent) = tokio::join!(session.get::<Info>("/version"), resources::agent(session),);
-    let agent = match agent {
-        Ok(deployment) => Agent {
-            image: resources::agent_container(&deployment).and_then(|c| c.image.clone()),
-            message: None,
-        },
-        Err(error) if error.is_forbidden() => Agent {
-            image: None,
-            message: Some(format!(
-                "unknown (no permission to get Deployment {namespace}/{name})"
-            )),
-        },
-        Err(error) if error.is_not_found() => Agent {
-            image: None,
-            message: Some(format!("unknown (Deployment {namespace}/{name} not found)")),
-        },
-        Err(error) => return Err(error),
-    };
-    show(
-        &Versions {
-            client_version: client(),
-            agent: Some(agent),
-            server_version: Some(Server {
-                git_version: server?.git_version,
-            }),
-        },
-        io,
-    )
+    read(session).await?.show(io)
 }
 
-fn show(versions: &Versions, io: &mut Io<'_>) -> Result<u8, Error> {
-    if io.document(versions)? {
-        return Ok(exit::DONE);
+pub async fn read(session: &Session) -> Result<Versions, Error> {
+    let object = format!("Deployment {AGENT_NAMESPACE}/{AGENT_APP}");
+    let (server, agent) = tokio::join!(session.get::<Info>("/version"), resources::agent(session),);
+    let unknown = |cause: String| (None, Some(format!("unknown ({cause})")));
+    let (image, message) = match agent {
+        Ok(deployment) => (
+            resources::agent_container(&deployment).and_then(|c| c.image.clone()),
+            None,
+        ),
+        Err(error) if error.is_forbidden() => unknown(format!("no permission to get {object}")),
+        Err(error) if error.is_not_found() => unknown(format!("{object} not found")),
+        Err(error) => return Err(error),
+    };
+    let git_version = server?.git_version;
+    Ok(Versions {
+        client_version: client(),
+        agent: Some(Agent { image, message }),
+        server_version: Some(Server { git_version }),
+    })
+}
+
+impl Versions {
+    fn show(&self, io: &mut Io<'_>) -> Result<u8, Error> {
+        let client = &self.client_version;
+        let mut lines = vec![format!("Client Version: {}", client.version)];
+        lines.extend(client.git_commit.map(|id| format!("Client Commit: {id}")));
+        if let Some(Agent { image, message }) = &self.agent {
+            let agent = image.as_deref().or(message.as_deref()).unwrap_or("unknown");
+            lines.push(format!("Agent: {agent}"));
+        }
+        if let Some(server) = &self.server_version {
+            lines.push(format!("Server Version: {}", server.git_version));
+        }
+        io.show(self, lines)?;
+        Ok(exit::DONE)
     }
-    io.out_lines([format!(
-        "Client Version: {}",
-        versions.client_version.version
-    )]);
-    io.out_lines(
-        versions
-            .client_version
-            .git_commit
-            .map(|commit| format!("Client Commit: {commit}")),
-    );
-    if let Some(agent) = &versions.agent {
-        let told = agent
-            .image
-            .clone()
-            .or_else(|| agent.message.clone())
-            .unwrap_or_else(|| "unknown".to_owned());
-        io.out_lines([format!("Agent: {told}")]);
-    }
-    if let Some(server) = &versions.server_version {
-        io.out_lines([format!("Server Version: {}", server.git_version)]);
-    }
-    Ok(exit::DONE)
 }

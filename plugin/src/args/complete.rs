@@ -16,6 +16,7 @@ use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::Error;
 use crate::ui::io::Env;
+use ichor_k8s::json::text;
 
 /// The timeout for a completion. A slower result is not useful.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -65,15 +66,8 @@ fn matching<T: Into<CompletionCandidate>>(
     all: impl IntoIterator<Item = T>,
 ) -> Vec<CompletionCandidate> {
     let current = current.to_string_lossy();
-    all.into_iter()
-        .map(Into::into)
-        .filter(|candidate: &CompletionCandidate| {
-            candidate
-                .get_value()
-                .to_string_lossy()
-                .starts_with(current.as_ref())
-        })
-        .collect()
+    let is_match = |c: &CompletionCandidate| c.get_value().to_string_lossy().starts_with(&*current);
+    all.into_iter().map(Into::into).filter(is_match).collect()
 }
 
 /// The objects of one type in the namespace.
@@ -203,29 +197,13 @@ fn rollouts(current: &OsStr) -> Vec<CompletionCandidate> {
     let rollouts = operations
         .iter()
         .filter(|o| resources::is_active_rollout(o));
-    matching(
-        current,
-        rollouts.map(|o| CompletionCandidate::new(name_of(&o.metadata))),
-    )
+    matching(current, rollouts.map(|o| name_of(&o.metadata)))
 }
 
 /// Names of the namespaces.
 pub fn complete_namespace(current: &OsStr) -> Vec<CompletionCandidate> {
-    #[derive(serde::Deserialize)]
-    struct Named {
-        metadata: Meta,
-    }
-    #[derive(serde::Deserialize)]
-    struct Meta {
-        name: String,
-    }
-    let found = ask(async |session| session.list::<Named>("/api/v1/namespaces", "").await);
-    matching(
-        current,
-        found
-            .into_iter()
-            .map(|n| CompletionCandidate::new(n.metadata.name)),
-    )
+    let found = ask(async |session| session.list("/api/v1/namespaces", "").await);
+    matching(current, found.iter().map(|one| text(one, "/metadata/name")))
 }
 
 /// Names of the contexts. Does not contact the API server.
@@ -233,12 +211,7 @@ pub fn complete_context(current: &OsStr) -> Vec<CompletionCandidate> {
     let Some((flags, env)) = ASKED.with(|asked| asked.borrow().clone()) else {
         return Vec::new();
     };
-    matching(
-        current,
-        kubeconfig::context_names(&flags, &env)
-            .into_iter()
-            .map(CompletionCandidate::new),
-    )
+    matching(current, kubeconfig::context_names(&flags, &env))
 }
 
 /// Adds the completion of `--context` or `--namespace`.

@@ -10,6 +10,7 @@ use super::parse::parse_machine_or_node;
 use super::write::{WatchFlag, WriteFlags};
 use crate::actions::operate::Options;
 use crate::actions::remove::{Afterward, RemovalRequest};
+use crate::args::parse::role;
 use crate::plan::selection::Selection;
 use crate::ui::error::Error;
 
@@ -70,8 +71,8 @@ pub struct SelectionArgs {
     #[arg(long, conflicts_with_all = ["machines", "role", "selector"])]
     pub pending: bool,
     /// Select machines by role
-    #[arg(long, value_parser = ["controlplane", "worker"], conflicts_with = "machines")]
-    pub role: Option<String>,
+    #[arg(long, value_parser = role(), conflicts_with = "machines")]
+    pub role: Option<MachineRole>,
     /// Select machines by TalosMachine labels (not Node labels)
     #[arg(short = 'l', long, value_name = "LABELS", conflicts_with = "machines")]
     pub selector: Option<String>,
@@ -113,10 +114,7 @@ impl SelectionArgs {
             ));
         }
         Ok(Selection::Matching {
-            role: self.role.as_deref().map(|role| match role {
-                "worker" => MachineRole::Worker,
-                _ => MachineRole::ControlPlane,
-            }),
+            role: self.role,
             labels: self.selector.as_deref(),
             pending: self.pending,
             cluster: self.scope.of.as_deref(),

@@ -32,6 +32,15 @@ pub struct AccessReview {
     pub name: String,
 }
 
+impl AccessReview {
+    fn with_verb(&self, verb: &'static str) -> Self {
+        Self {
+            verb,
+            ..self.clone()
+        }
+    }
+}
+
 /// The actor name to use when the API server does not identify the caller.
 pub const UNKNOWN: &str = "unknown";
 
@@ -54,22 +63,15 @@ pub fn override_of(session: &Session, resource: &'static str, name: &str) -> Acc
     }
 }
 
-/// The reviews of those `verbs` that the caller lacks on the object of `review`.
-///
-/// # Errors
-/// If a review fails.
+/// Those `verbs` that the caller lacks on the object of `review`.
 pub async fn missing(
     session: &Session,
     review: &AccessReview,
     verbs: &[&'static str],
-) -> Result<Vec<AccessReview>, Error> {
-    let each = verbs.iter().map(async |verb| {
-        let review = AccessReview {
-            verb,
-            ..review.clone()
-        };
-        Ok((!may(session, &review).await?).then_some(review))
-    });
+) -> Result<Vec<&'static str>, Error> {
+    let each = verbs
+        .iter()
+        .map(async |verb| Ok((!may(session, &review.with_verb(verb)).await?).then_some(*verb)));
     let answers = join_all(each).await.into_iter();
     answers.filter_map(Result::transpose).collect()
 }
@@ -90,20 +92,11 @@ pub async fn require(
     if missing.is_empty() {
         return Ok(());
     }
-    let actor = actor(session).await;
-    let verbs: Vec<_> = missing.iter().map(|review| review.verb).collect();
-    Err(Error::refused(denied_verbs(
-        review,
-        &verbs,
-        &actor,
-        &session.given,
-    )))
+    Err(denied(session, review, &missing).await)
 }
 
 /// Whether the caller passes `review`. Only an explicit allow counts.
-///
-/// # Errors
-/// If the review fails. The permission is then unknown, and nothing is written.
+/// Fails if the review fails. The permission is then unknown, and nothing is written.
 pub async fn may(session: &Session, review: &AccessReview) -> Result<bool, Error> {
     let question = SelfSubjectAccessReview {
         spec: SelfSubjectAccessReviewSpec {
@@ -141,9 +134,6 @@ pub async fn may(session: &Session, review: &AccessReview) -> Result<bool, Error
 
 /// Returns the rules that grant the caller the access in `review`, and whether the API server
 /// reports that the list is incomplete. The API server does not reveal bindings to callers.
-///
-/// # Errors
-/// If the review fails.
 pub async fn rules_for(
     session: &Session,
     review: &AccessReview,
@@ -198,64 +188,38 @@ pub async fn explained(session: &Session, error: Error) -> Error {
     if !error.is_forbidden() || by_a_rule || !matches!(may(session, &review).await, Ok(false)) {
         return error;
     }
+    denied(session, &review, &[review.verb]).await
+}
+
+/// The refusal for a caller who lacks `verbs` on the object of `review`.
+async fn denied(session: &Session, review: &AccessReview, verbs: &[&'static str]) -> Error {
     let actor = actor(session).await;
-    Error::refused(denied(&review, &actor, &session.given))
-}
-
-/// The message for a user who lacks the permission in `review`.
-pub fn denied(review: &AccessReview, actor: &str, given: &Given) -> String {
-    denied_verbs(review, &[review.verb], actor, given)
-}
-
-fn denied_verbs(
-    review: &AccessReview,
-    verbs: &[&'static str],
-    actor: &str,
-    given: &Given,
-) -> String {
     let joined = |before: &str, word: &str| match word {
         "" => String::new(),
         word => format!("{before}{word}"),
     };
-    format!(
+    Error::refused(format!(
         "permission denied: {} cannot {} {}{}{}{}.\n{}",
-        printable(actor),
+        printable(&actor),
         verbs.join(" or "),
         review.resource,
         joined(".", &review.group),
         joined(" ", &review.name),
         joined(" in namespace ", &review.namespace),
-        grant_verbs(review, verbs, actor, given)
-    )
+        grant(review, verbs, &actor, &session.given)
+    ))
 }
 
-/// Explains how to grant `actor` the access in `review` with the least privileged shipped role.
-pub fn grant(review: &AccessReview, actor: &str, given: &Given) -> String {
-    grant_verbs(review, &[review.verb], actor, given)
-}
-
-/// Like [`grant`], for one role that has all `verbs`.
-pub fn grant_verbs(
-    review: &AccessReview,
-    verbs: &[&'static str],
-    actor: &str,
-    given: &Given,
-) -> String {
+/// Explains how to grant `actor` all `verbs` on the object of `review`, with the least
+/// privileged shipped role.
+pub fn grant(review: &AccessReview, verbs: &[&'static str], actor: &str, given: &Given) -> String {
     const SHIPPED: &str = include_str!("../../../deploy/base/people-rbac.yaml");
     let shipped: Vec<ClusterRole> = serde_saphyr::from_multiple(SHIPPED).unwrap_or_default();
     let has_it = |role: &&ClusterRole| {
         role.rules.iter().flatten().any(|rule| {
             let kinds = [&rule.api_groups, &rule.resources, &rule.resource_names];
-            verbs.iter().all(|verb| {
-                gives(
-                    &rule.verbs,
-                    kinds,
-                    &AccessReview {
-                        verb,
-                        ..review.clone()
-                    },
-                )
-            })
+            let grants = |&verb| gives(&rule.verbs, kinds, &review.with_verb(verb));
+            verbs.iter().all(grants)
         })
     };
     let least = shipped.iter().filter(has_it).min_by_key(|role| {
@@ -292,31 +256,27 @@ pub fn grant_verbs(
     )
 }
 
-/// The reviews of `verbs` on one Ichor object. An empty `name` stands for a new object.
-pub fn needs(
+/// Checks `verbs` on one Ichor object before the first of several writes. An empty `name`
+/// stands for a new object.
+pub async fn preflight(
     session: &Session,
     resource: &'static str,
     name: &str,
     verbs: &[&'static str],
-) -> Vec<AccessReview> {
-    let review = |&verb| AccessReview {
-        verb,
-        ..override_of(session, resource, name)
-    };
-    verbs.iter().map(review).collect()
+) -> Result<(), Error> {
+    refuse_if_denied(session, &override_of(session, resource, name), verbs).await
 }
 
-/// Checks the permissions of several writes before the first one. If a review fails, the write decides.
-pub async fn preflight(session: &Session, reviews: &[AccessReview]) -> Result<(), Error> {
-    for object in reviews.chunk_by(|a, b| (&a.resource, &a.name) == (&b.resource, &b.name)) {
-        let verbs: Vec<_> = object.iter().map(|review| review.verb).collect();
-        if let Err(denied) = require(session, &object[0], &verbs).await
-            && denied.is_refused()
-        {
-            return Err(denied);
-        }
+/// Like [`require`], but if a review fails, the write decides.
+pub async fn refuse_if_denied(
+    session: &Session,
+    review: &AccessReview,
+    verbs: &[&'static str],
+) -> Result<(), Error> {
+    match require(session, review, verbs).await {
+        Err(denied) if denied.is_refused() => Err(denied),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 impl From<&Request> for AccessReview {
@@ -333,17 +293,6 @@ impl From<&Request> for AccessReview {
             name: request.name.clone().unwrap_or_default(),
         }
     }
-}
-
-/// Checks `verb` on each of the objects `names`.
-pub async fn preflight_each<'a>(
-    session: &Session,
-    resource: &'static str,
-    verb: &'static str,
-    names: impl Iterator<Item = &'a str>,
-) -> Result<(), Error> {
-    let reviews = names.flat_map(|name| needs(session, resource, name, &[verb]));
-    preflight(session, &reviews.collect::<Vec<_>>()).await
 }
 
 #[cfg(test)]
@@ -366,6 +315,7 @@ mod tests {
         };
         let text = grant(
             &review,
+            &[verb],
             actor,
             &crate::client::flags::given(&flags, "default"),
         );

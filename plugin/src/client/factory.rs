@@ -34,31 +34,16 @@ pub enum Error {
     Disabled,
     /// No response arrived.
     #[error("cannot reach the Image Factory at {url}: {cause}")]
-    Unreachable {
-        /// The factory.
-        url: Url,
-        /// The network error.
-        cause: String,
-    },
+    Unreachable { url: Url, cause: String },
     /// The response was 401 or 403.
     #[error("the Image Factory at {0} requires credentials, which the plugin does not support")]
     Credentials(Url),
     /// The response was 404.
     #[error("the Image Factory at {url} does not have {what}")]
-    NotFound {
-        /// The factory.
-        url: Url,
-        /// What was requested.
-        what: String,
-    },
+    NotFound { url: Url, what: String },
     /// Any other failure.
     #[error("the Image Factory at {url} returned {response}")]
-    Response {
-        /// The factory.
-        url: Url,
-        /// Describes the response.
-        response: String,
-    },
+    Response { url: Url, response: String },
 }
 
 impl From<Error> for crate::ui::error::Error {

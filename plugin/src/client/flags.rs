@@ -1,5 +1,6 @@
 //! kubectl's connection flags.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -114,50 +115,45 @@ impl Default for Timeout {
 
 /// The flags that suggested commands repeat. `namespace` is the default namespace.
 pub fn given(flags: &ConnectionFlags, namespace: &str) -> Given {
-    let path = |path: &Option<std::path::PathBuf>| {
-        path.as_deref().map(Path::to_string_lossy).map(String::from)
-    };
+    let file = |flag, path: &Option<PathBuf>| repeated(flag, path.as_deref().map(Path::display));
     // Omit the token, which must not be printed.
-    let context = [
-        ("--kubeconfig", path(&flags.kubeconfig)),
-        ("--context", flags.context.clone()),
-    ];
-    let others = [
-        ("--cluster", flags.cluster.clone()),
-        ("--user", flags.user.clone()),
-        ("--server", flags.server.clone()),
-        ("--tls-server-name", flags.tls_server_name.clone()),
-        (
-            "--certificate-authority",
-            path(&flags.certificate_authority),
-        ),
-        ("--client-certificate", path(&flags.client_certificate)),
-        ("--client-key", path(&flags.client_key)),
-    ];
-    let written = |flags: &mut dyn Iterator<Item = (&'static str, &String)>| {
-        let append = |suffix: Command, (flag, value)| suffix.flag(flag, value);
-        flags.fold(Command::new(""), append).to_string()
-    };
-    let [context, others] = [&context[..], &others].map(|flags| {
-        let set = flags.iter().map(|(flag, value)| (*flag, value.as_ref()));
-        written(&mut set.filter_map(|(flag, value)| Some((flag, value?))))
-    });
-    let mut place = format!("{context}{others}");
+    let context = file("--kubeconfig", &flags.kubeconfig) + &repeated("--context", &flags.context);
+    let mut place = [
+        context.clone(),
+        repeated("--cluster", &flags.cluster),
+        repeated("--user", &flags.user),
+        repeated("--server", &flags.server),
+        repeated("--tls-server-name", &flags.tls_server_name),
+        file("--certificate-authority", &flags.certificate_authority),
+        file("--client-certificate", &flags.client_certificate),
+        file("--client-key", &flags.client_key),
+    ]
+    .concat();
     if flags.insecure_skip_tls_verify {
         place.push_str(" --insecure-skip-tls-verify");
     }
-    let user = flags.as_user.iter().map(|user| ("--as", user));
-    let uid = flags.as_uid.iter().map(|uid| ("--as-uid", uid));
-    let groups = flags.as_group.iter().map(|group| ("--as-group", group));
-    let extra = flags.as_user_extra.iter();
-    let extra = extra.map(|extra| ("--as-user-extra", extra));
+    let impersonation = [
+        repeated("--as", &flags.as_user),
+        repeated("--as-uid", &flags.as_uid),
+        repeated("--as-group", &flags.as_group),
+        repeated("--as-user-extra", &flags.as_user_extra),
+    ];
     Given {
         place,
         context,
-        impersonation: written(&mut user.chain(uid).chain(groups).chain(extra)),
+        impersonation: impersonation.concat(),
         namespace: namespace.to_owned(),
         has_namespace: flags.namespace.is_some(),
     }
+}
+
+/// `flag` with each of its `values`, quoted for a shell.
+fn repeated(flag: &'static str, values: impl IntoIterator<Item = impl Display>) -> String {
+    let append = |suffix: Command, value| suffix.flag(flag, value);
+    values
+        .into_iter()
+        .fold(Command::new(""), append)
+        .to_string()
 }
 
 pub fn parse_timeout(text: &str) -> Result<Timeout, String> {

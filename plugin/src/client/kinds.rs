@@ -3,15 +3,10 @@
 /// A resource type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// TalosCluster.
     Cluster,
-    /// TalosMachine.
     Machine,
-    /// Node.
     Node,
-    /// TalosOperation.
     Operation,
-    /// TalosConfigPatch.
     Patch,
 }
 
@@ -90,8 +85,6 @@ pub fn check_name(name: &str) -> Result<String, String> {
 pub struct Object {
     /// The plural resource name, as in API paths.
     pub plural: &'static str,
-    /// Kind.
     pub kind: &'static str,
-    /// Name.
     pub name: String,
 }

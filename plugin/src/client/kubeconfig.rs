@@ -83,58 +83,36 @@ fn load(flags: &ConnectionFlags, env: &Env) -> Result<Kubeconfig, Error> {
         found = true;
     }
     if !found && flags.server.is_none() {
-        let looked = files
-            .iter()
-            .map(|f| f.display().to_string())
-            .collect::<Vec<_>>()
-            .join(", ");
+        let looked: Vec<_> = files.iter().map(|f| f.display().to_string()).collect();
         return Err(bad(
-            format!("no kubeconfig found (searched: {looked})"),
+            format!("no kubeconfig found (searched: {})", looked.join(", ")),
             "Set --kubeconfig or KUBECONFIG. The plugin does not use in-cluster credentials.",
         ));
     }
     Ok(merged)
 }
 
-fn context(kubeconfig: &Kubeconfig, flags: &ConnectionFlags) -> Result<Context, Error> {
-    let name = flags
-        .context
-        .as_ref()
-        .or(kubeconfig.current_context.as_ref())
-        .filter(|name| !name.is_empty());
-    let Some(name) = name else {
+fn context(
+    kubeconfig: &Kubeconfig,
+    flags: &ConnectionFlags,
+    name: Option<&String>,
+) -> Result<Context, Error> {
+    let Some(name) = name.filter(|name| !name.is_empty()) else {
         // No context is needed if the flags select a server or a cluster.
         if flags.server.is_some() || flags.cluster.is_some() {
-            return Ok(Context {
-                cluster: String::new(),
-                user: None,
-                namespace: None,
-                extensions: None,
-                other: BTreeMap::default(),
-            });
+            return Ok(Context::default());
         }
         return Err(bad(
             "the kubeconfig has no current context",
             "Select a context with --context or kubectl config use-context.",
         ));
     };
-    kubeconfig
-        .contexts
-        .iter()
-        .find(|c| &c.name == name)
-        .and_then(|c| c.context.clone())
-        .ok_or_else(|| {
-            let known = kubeconfig
-                .contexts
-                .iter()
-                .map(|c| c.name.as_str())
-                .collect::<Vec<_>>()
-                .join(", ");
-            bad(
-                format!("context {name:?} does not exist"),
-                format!("Available contexts: {known}"),
-            )
-        })
+    let found = kubeconfig.contexts.iter().find(|c| &c.name == name);
+    found.and_then(|c| c.context.clone()).ok_or_else(|| {
+        let known: Vec<_> = kubeconfig.contexts.iter().map(|c| &c.name[..]).collect();
+        Error::failed(format!("context {name:?} does not exist"))
+            .note(format!("Available contexts: {}", known.join(", ")))
+    })
 }
 
 fn cluster(
@@ -143,18 +121,18 @@ fn cluster(
     context: &Context,
 ) -> Result<Cluster, Error> {
     let name = flags.cluster.as_ref().unwrap_or(&context.cluster);
-    let mut cluster = kubeconfig
-        .clusters
-        .iter()
-        .find(|c| &c.name == name)
-        .and_then(|c| c.cluster.clone())
-        .or_else(|| flags.server.as_ref().map(|_| Cluster::default()))
-        .ok_or_else(|| {
-            bad(
-                format!("cluster {name:?} does not exist in the kubeconfig"),
+    let found = kubeconfig.clusters.iter().find(|c| &c.name == name);
+    let mut cluster = match found.and_then(|c| c.cluster.clone()) {
+        Some(cluster) => cluster,
+        None if flags.server.is_some() => Cluster::default(),
+        None => {
+            let what = format!("cluster {name:?} does not exist in the kubeconfig");
+            return Err(bad(
+                what,
                 "Select another cluster with --context or --cluster.",
-            )
-        })?;
+            ));
+        }
+    };
     if let Some(server) = &flags.server {
         cluster.server = Some(server.clone());
     }
@@ -179,28 +157,17 @@ fn user(
     context: &Context,
 ) -> Result<AuthInfo, Error> {
     let name = flags.user.as_ref().or(context.user.as_ref());
-    let found = name.and_then(|name| {
-        kubeconfig
-            .auth_infos
-            .iter()
-            .find(|u| &u.name == name)
-            .and_then(|u| u.auth_info.clone())
-    });
-    let mut user = match (found, &flags.user) {
+    let found = kubeconfig.auth_infos.iter().find(|u| Some(&u.name) == name);
+    let mut user = match (found.and_then(|u| u.auth_info.clone()), &flags.user) {
         (Some(user), _) => user,
         (None, Some(name)) => {
-            return Err(bad(
-                format!("user {name:?} does not exist in the kubeconfig"),
-                "Select another user with --user.",
-            ));
+            let what = format!("user {name:?} does not exist in the kubeconfig");
+            return Err(bad(what, "Select another user with --user."));
         }
         (None, None) => AuthInfo::default(),
     };
     if let Some(token) = &flags.token {
-        // The token field has a secret type, so construct it through serde.
-        let given: AuthInfo = serde_json::from_value(serde_json::json!({ "token": token }))
-            .map_err(|error| bad(format!("invalid --token: {error}"), ""))?;
-        user.token = given.token;
+        user.token = Some(token.clone().into());
         user.token_file = None;
         user.auth_provider = None;
     }
@@ -269,7 +236,7 @@ pub async fn resolve(
         .as_ref()
         .or(kubeconfig.current_context.as_ref());
     let place = chosen.map(|name| format!("context {name}"));
-    let context = context(&kubeconfig, flags)?;
+    let context = context(&kubeconfig, flags, chosen)?;
     let cluster = cluster(&kubeconfig, flags, &context)?;
     let user = user(&kubeconfig, flags, &context)?;
     if let Some(exec) = &user.exec
@@ -287,20 +254,15 @@ pub async fn resolve(
     let proxy_url = cluster.proxy_url.clone();
     let named = context.namespace.clone().filter(|n| !n.is_empty());
     let mut config = build(cluster, user).await?;
-    config.proxy_url = match proxy::choose(proxy_url.as_deref(), &config.cluster_url, env) {
-        None => None,
-        Some(proxy) => Some(proxy.parse().map_err(|_| {
-            bad(
-                format!("invalid proxy URL {proxy:?}"),
-                "Fix proxy-url in the kubeconfig, or HTTPS_PROXY.",
-            )
-        })?),
-    };
-    let namespace = flags
-        .namespace
-        .clone()
-        .or(named)
-        .unwrap_or_else(|| "default".to_owned());
+    let proxy = proxy::choose(proxy_url.as_deref(), &config.cluster_url, env).map(|proxy| {
+        let next = "Fix proxy-url in the kubeconfig, or HTTPS_PROXY.";
+        proxy
+            .parse()
+            .map_err(|_| bad(format!("invalid proxy URL {proxy:?}"), next))
+    });
+    config.proxy_url = proxy.transpose()?;
+    let namespace = flags.namespace.clone().or(named);
+    let namespace = namespace.unwrap_or_else(|| "default".to_owned());
     config.default_namespace.clone_from(&namespace);
     let place = match (&flags.server, place) {
         (None, Some(place)) => place,
@@ -331,23 +293,16 @@ async fn build(cluster: Cluster, user: AuthInfo) -> Result<Config, Error> {
             context: Some(Context {
                 cluster: NAME.to_owned(),
                 user: Some(NAME.to_owned()),
-                namespace: None,
-                extensions: None,
-                other: BTreeMap::default(),
+                ..Context::default()
             }),
             other: BTreeMap::default(),
         }],
         current_context: Some(NAME.to_owned()),
         ..Kubeconfig::default()
     };
-    Config::from_custom_kubeconfig(chosen, &KubeConfigOptions::default())
-        .await
-        .map_err(|error| {
-            bad(
-                crate::ui::error::chain(&error),
-                "To inspect the context: kubectl config view --minify",
-            )
-        })
+    let built = Config::from_custom_kubeconfig(chosen, &KubeConfigOptions::default()).await;
+    let next = "To inspect the context: kubectl config view --minify";
+    built.map_err(|error| bad(crate::ui::error::chain(&error), next))
 }
 
 /// Names of the contexts, for completion. Empty if there is no kubeconfig.

@@ -20,6 +20,9 @@ use serde::de::DeserializeOwned;
 use crate::client::percent::encode;
 use crate::client::session::Session;
 use crate::ui::error::Error;
+use crate::ui::error::Request;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, LogParams};
 
 pub use ichor_diagnosis::objects::{is_active_rollout, name_of, namespace_of, node_of};
 
@@ -63,12 +66,8 @@ struct Light<S, T> {
     #[serde(default)]
     metadata: LightMeta,
     spec: S,
-    #[serde(default = "none")]
-    status: Option<T>,
-}
 
-fn none<T>() -> Option<T> {
-    None
+    status: Option<T>,
 }
 
 impl From<Light<TalosMachineSpec, TalosMachineStatus>> for TalosMachine {
@@ -93,10 +92,15 @@ impl From<Light<TalosClusterSpec, TalosClusterStatus>> for TalosCluster {
 
 /// The API path of an Ichor resource, in one or all namespaces.
 pub fn path(plural: &str, namespace: Option<&str>) -> String {
-    let (group, version) = (names::GROUP, names::VERSION);
+    let api = format!("/apis/{}/{}", names::GROUP, names::VERSION);
+    path_in(&api, namespace, plural)
+}
+
+/// Like [`path`], for a resource of any `api`.
+pub fn path_in(api: &str, namespace: Option<&str>, plural: &str) -> String {
     match namespace {
-        Some(namespace) => format!("/apis/{group}/{version}/namespaces/{namespace}/{plural}"),
-        None => format!("/apis/{group}/{version}/{plural}"),
+        Some(namespace) => format!("{api}/namespaces/{namespace}/{plural}"),
+        None => format!("{api}/{plural}"),
     }
 }
 
@@ -227,11 +231,13 @@ pub async fn history(session: &Session, cluster: &str) -> TalosHistoryStatus {
 
 /// The error for a namespace without a cluster. `command` is for the hint.
 pub async fn no_cluster(session: &Session, command: &'static str) -> Error {
-    Error::failed(format!(
-        "namespace {} has no TalosCluster",
-        session.namespace
-    ))
-    .note(elsewhere(session, command).await.unwrap_or_default())
+    let message = format!("namespace {} has no TalosCluster", session.namespace);
+    Error::failed(message).note(elsewhere(session, command).await.unwrap_or_default())
+}
+
+/// The error for an object that the namespace lacks, with the namespaces that may have it.
+pub async fn not_found(session: &Session, object: String) -> Error {
+    Error::not_found(object, &session.namespace).preferring(elsewhere(session, "status").await)
 }
 
 /// The TalosMachine called `name`.
@@ -344,16 +350,11 @@ pub async fn object<T: DeserializeOwned>(
     kind: &str,
     name: &str,
 ) -> Result<T, Error> {
-    let namespace = session.namespace.clone();
-    let path = format!(
-        "{}/{}",
-        path(plural, Some(&namespace)),
-        name.replace('[', "%5B").replace(']', "%5D")
-    );
-    match session.get(&path).await {
+    let collection = path(plural, Some(&session.namespace));
+    let encoded = name.replace('[', "%5B").replace(']', "%5D");
+    match session.get(&format!("{collection}/{encoded}")).await {
         Err(error) if is_object_missing(&error, name) => {
-            Err(Error::not_found(format!("{kind} {name}"), &namespace)
-                .preferring(elsewhere(session, "status").await))
+            Err(not_found(session, format!("{kind} {name}")).await)
         }
         found => found,
     }
@@ -371,6 +372,13 @@ pub async fn agent(session: &Session) -> Result<Deployment, Error> {
     let (namespace, name) = (names::AGENT_NAMESPACE, names::AGENT_APP);
     let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments/{name}");
     session.get(&path).await
+}
+
+/// The log of one of the agent's pods.
+pub async fn agent_log(session: &Session, pod: &str, params: &LogParams) -> Result<String, Error> {
+    let api: Api<Pod> = Api::namespaced(session.client(), names::AGENT_NAMESPACE);
+    let request = Request::one("get", "pods/log", names::AGENT_NAMESPACE, pod);
+    session.bounded(request, api.logs(pod, params)).await
 }
 
 /// The container that the agent runs in.

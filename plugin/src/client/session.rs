@@ -122,14 +122,9 @@ struct Page<T> {
 impl Session {
     /// Creates a client from a resolved kubeconfig. Runs any credential plugin; sends no request.
     pub fn connect(resolved: Resolved, timeout: Timeout, verbosity: u8) -> Result<Self, Error> {
+        let (namespace, place) = (resolved.namespace, resolved.place);
         let inner = ichor_k8s::connect::multiplexed(resolved.config)?;
-        Ok(Self::over(
-            inner,
-            resolved.namespace,
-            resolved.place,
-            timeout,
-            verbosity,
-        ))
+        Ok(Self::over(inner, namespace, place, timeout, verbosity))
     }
 
     /// A session over an existing client.
@@ -198,10 +193,8 @@ impl Session {
 
     /// The uncached reader that provides the counts for the rules.
     pub fn reader(&self) -> DirectReader {
-        match self.limit {
-            Some(limit) => DirectReader::with_deadline(self.client(), limit),
-            None => DirectReader::with_deadline(self.client(), Duration::from_hours(24)),
-        }
+        let limit = self.limit.unwrap_or(Duration::from_hours(24));
+        DirectReader::with_deadline(self.client(), limit)
     }
 
     /// Runs `call` with the request timeout, and adds `request` to any error.
@@ -428,11 +421,8 @@ impl Session {
     /// on the local clock being correct.
     pub fn clock(&self) -> Clock {
         let ahead = self.journal().ahead.unwrap_or_default();
-        Clock::relative(
-            ichor_clock::now()
-                .saturating_add(ahead)
-                .unwrap_or(Timestamp::MAX),
-        )
+        let now = ichor_clock::now().saturating_add(ahead);
+        Clock::relative(now.unwrap_or(Timestamp::MAX))
     }
 }
 
@@ -467,14 +457,10 @@ impl Service<http::Request<Body>> for Observer {
             let outcome = inner.send(request).await;
             let mut journal = journal.lock().unwrap_or_else(PoisonError::into_inner);
             if let Some(shown) = shown {
-                let said = match &outcome {
-                    Ok(answer) => answer.status().to_string(),
-                    Err(error) => error.to_string(),
-                };
-                journal.notes.add(format!(
-                    "{shown} {said} in {} ms",
-                    started.elapsed().as_millis()
-                ));
+                let status = outcome.as_ref().map(|answer| answer.status().to_string());
+                let status = status.unwrap_or_else(ToString::to_string);
+                let time = started.elapsed().as_millis();
+                journal.notes.add(format!("{shown} {status} in {time} ms"));
             }
             match &outcome {
                 Ok(answer) => {
@@ -507,11 +493,8 @@ fn note_headers(journal: &mut Journal, headers: &http::HeaderMap) {
     if let Some(date) = date {
         let ahead = date.timestamp().duration_since(ichor_clock::now());
         // The header has one-second resolution, so ignore offsets of up to two seconds.
-        journal.ahead = Some(if ahead.abs() > SignedDuration::from_secs(2) {
-            ahead
-        } else {
-            SignedDuration::ZERO
-        });
+        let is_off = ahead.abs() > SignedDuration::from_secs(2);
+        journal.ahead = Some(if is_off { ahead } else { SignedDuration::ZERO });
     }
 }
 

@@ -12,7 +12,7 @@ use ichor_api::conditions::READY;
 use ichor_api::machine::ClusterReference;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosMachineSpec, names};
 use ichor_gitops::tracking::TrackingDecision;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, NodeStatus};
 use serde_json::{Value, json};
 
 use crate::actions::audit::{self, GitResult};
@@ -179,19 +179,16 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
 
 /// The name of the Node that runs at `address`.
 fn running_node<'n>(nodes: &'n [Node], address: &str) -> Option<&'n String> {
-    let running = nodes.iter().find(|node| {
-        let Some(status) = &node.status else {
-            return false;
-        };
+    let runs_there = |status: &NodeStatus| {
+        let mut addresses = status.addresses.iter().flatten();
         // A failed machine's Node can outlast its address.
         let mut conditions = status.conditions.iter().flatten();
-        status
-            .addresses
-            .iter()
-            .flatten()
-            .any(|a| a.address == address)
+        addresses.any(|a| a.address == address)
             && !conditions.any(|c| c.type_ == READY && c.status == "Unknown")
-    });
+    };
+    let running = nodes
+        .iter()
+        .find(|n| n.status.as_ref().is_some_and(runs_there));
     running?.metadata.name.as_ref()
 }
 
@@ -250,6 +247,7 @@ impl Add<'_> {
             return twin.map_or(Ok(false), |twin| refuse(twin, "is running at that address"));
         };
         let labels = same.metadata.labels.clone().unwrap_or_default();
+        let lacks_label = |(key, value): &(String, String)| labels.get(key) != Some(value);
         let node_name = &self.args.node_name;
         if same.is_being_deleted() {
             refuse(same, "is being removed")
@@ -260,11 +258,7 @@ impl Add<'_> {
         {
             refuse(same, "exists with another address, role or cluster")
         } else if (node_name.is_some() && *node_name != same.spec.node_name)
-            || self
-                .args
-                .label
-                .iter()
-                .any(|(key, value)| labels.get(key) != Some(value))
+            || self.args.label.iter().any(lacks_label)
         {
             refuse(same, "exists with another Node name or other labels")
         } else {
@@ -277,7 +271,7 @@ impl Add<'_> {
         let (session, name) = (self.session, &self.machine.spec.cluster_ref.name);
         // With --override, an earlier run may have failed to open the pull request.
         if exists && !session.overridden {
-            return self.create(exists, io).await;
+            return self.create(names::FIELD_MANAGER, exists, io).await;
         }
         let read = Gathered::read(session, Action::Upgrade, name, session.overridden).await;
         let cluster = if let Ok(cluster) = read {
@@ -296,12 +290,12 @@ impl Add<'_> {
                     )));
                 }
                 io.note(&format!("Warning: you lack permission to see whether Git manages TalosCluster {name}. If it does, also add the machine there. To print the manifest, add --dry-run."));
-                return self.create(exists, io).await;
+                return self.create(names::FIELD_MANAGER, exists, io).await;
             }
             cluster
         };
         match plan_write(&cluster.snapshot(Action::Upgrade, None, session.overridden)) {
-            WritePlan::Direct => self.create(exists, io).await,
+            WritePlan::Direct => self.create(names::FIELD_MANAGER, exists, io).await,
             WritePlan::Refused { message, .. } => {
                 self.print_manifest(io);
                 Err(Error::refused(message))
@@ -321,7 +315,7 @@ impl Add<'_> {
             WritePlan::Override { review, then, .. } => {
                 access::require(session, &review, &[review.verb]).await?;
                 let mut added = self
-                    .create_as(names::OVERRIDE_FIELD_MANAGER, exists, io)
+                    .create(names::OVERRIDE_FIELD_MANAGER, exists, io)
                     .await?;
                 added.overridden = true;
                 if !exists {
@@ -340,10 +334,8 @@ impl Add<'_> {
                                 added.outcome = outcome;
                             }
                             Err(why) => {
-                                io.note(&format!(
-                                    "No pull request was opened: {why}.\n{}",
-                                    why.next()
-                                ));
+                                let next = why.next();
+                                io.note(&format!("No pull request was opened: {why}.\n{next}"));
                                 added.git = Some(GitResult::from(&why));
                             }
                         }
@@ -354,11 +346,7 @@ impl Add<'_> {
         }
     }
 
-    async fn create(&self, exists: bool, io: &mut Io<'_>) -> Result<Added, Error> {
-        self.create_as(names::FIELD_MANAGER, exists, io).await
-    }
-
-    async fn create_as(
+    async fn create(
         &self,
         field_manager: &str,
         exists: bool,
@@ -369,10 +357,10 @@ impl Add<'_> {
         }
         let session = self.session;
         if !self.args.no_approve {
-            let needs = |verbs| access::needs(session, "talosmachines", &self.args.name, verbs);
-            access::preflight(session, &needs(&["patch"])).await?;
+            let check = |verbs| access::preflight(session, "talosmachines", &self.args.name, verbs);
+            check(&["patch"]).await?;
             if self.needs_configuration != Some(false)
-                && let Err(denied) = access::preflight(session, &needs(&["approve"])).await
+                && let Err(denied) = check(&["approve"]).await
             {
                 if self.needs_configuration.is_some() {
                     return Err(denied.note("To only create the TalosMachine, add --no-approve."));

@@ -2,7 +2,6 @@
 
 use clap::{Args, Subcommand};
 use ichor_api::backup::{BackupRecord, LISTED};
-use ichor_api::machine::ClusterReference;
 use ichor_api::operation::EtcdSnapshotOperation;
 use ichor_api::{TalosCluster, TalosOperation, TalosOperationSpec};
 use ichor_diagnosis::{advice, findings};
@@ -91,10 +90,8 @@ async fn select(
 }
 
 async fn list(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) -> Result<u8, Error> {
-    let (name, status) = (
-        name_of(&cluster.metadata),
-        cluster.backup_status().cloned().unwrap_or_default(),
-    );
+    let name = name_of(&cluster.metadata);
+    let status = cluster.backup_status().cloned().unwrap_or_default();
     let (clock, problem) = (session.clock(), findings::backup_problem(cluster));
     let report = json!({"cluster": name, "location": status.location, "dueAt": status.due_at, "problem": problem, "backups": status.verified});
     if io.document(&report)? {
@@ -108,18 +105,12 @@ async fn list(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) -> Res
     } else {
         let table = backup::table(&status.verified, clock, io.is_wide());
         io.out_lines(table.folded(session.format(io).width));
-        let machines = resources::machines(session, Some(&session.namespace), Some(name))
-            .await
-            .unwrap_or_default();
-        let control_planes = machines
-            .iter()
-            .filter(|m| m.is_control_plane() && m.spec.approved);
+        let machines = resources::machines(session, Some(&session.namespace), Some(name)).await;
+        let approved = machines.iter().flatten().filter(|m| m.spec.approved);
+        let control_planes = approved.filter(|m| m.is_control_plane());
         let addresses: Vec<_> = control_planes.map(|m| m.spec.address.as_str()).collect();
-        let newest = cluster
-            .spec
-            .backup
-            .as_ref()
-            .map(|spec| (&spec.s3, status.verified[0].key.as_str()));
+        let key = status.verified[0].key.as_str();
+        let newest = cluster.spec.backup.as_ref().map(|spec| (&spec.s3, key));
         io.note(&format!(
             "\nTo rehearse a restore of the newest backup:\n  {}",
             advice::restore_command(&addresses, newest)
@@ -137,13 +128,9 @@ async fn list(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) -> Res
 /// Never reuses a running backup, whose snapshot may lack the caller's latest writes.
 async fn create(session: &Session, object: &TalosCluster, io: &mut Io<'_>) -> Result<u8, Error> {
     let cluster = name_of(&object.metadata);
-    let spec = TalosOperationSpec {
-        cluster_ref: ClusterReference {
-            name: cluster.to_owned(),
-        },
-        etcd_snapshot: Some(EtcdSnapshotOperation::default()),
-        ..TalosOperationSpec::default()
-    };
+    let mut spec = TalosOperationSpec::default();
+    cluster.clone_into(&mut spec.cluster_ref.name);
+    spec.etcd_snapshot = Some(EtcdSnapshotOperation::default());
     let (request, existing) = (TalosOperation::new("", spec), async { Ok(None) });
     let mut operation = submit::create_operation(session, request, existing).await?;
     if session.is_dry() {

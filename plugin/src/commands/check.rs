@@ -160,11 +160,11 @@ fn compare_files(
     has_new_gaps: bool,
     report: &mut Report,
 ) {
-    let title = |own: &Manifest| {
+    let title = |Manifest { object, .. }: &Manifest| {
         format!(
             "{} {}",
-            text(&own.object, "/kind"),
-            text(&own.object, "/metadata/name")
+            text(object, "/kind"),
+            text(object, "/metadata/name")
         )
     };
     let directory = |own: &Manifest| {
@@ -242,12 +242,8 @@ async fn read(
     if let Some((reference, revision)) = args.from.clone().zip(revision) {
         // A pull request that repairs the earlier revision must be able to pass.
         if is_broken {
-            report.not_checked(
-                None,
-                &format!(
-                    "What the merge does, because the files of {reference} cannot be read or built"
-                ),
-            );
+            let cause = format!("the files of {reference} cannot be read or built");
+            report.not_checked(None, &format!("What the merge does, because {cause}"));
             return Ok((Manifests::default(), after));
         }
         report.from = Some(Base {

@@ -35,6 +35,8 @@ pub const COMPLETER: &str = "kubectl_complete-ichor";
 /// The environment variable that the shell completion scripts set.
 pub const SHELL_VARIABLE: &str = "_KUBECTL_ICHOR_COMPLETE";
 
+const SCRIPT: &str = "#!/bin/sh\n# Completes `kubectl ichor ...` for kubectl's own shell completion.\nexec kubectl-ichor __complete \"$@\"\n";
+
 pub fn shell(shell: Shell) -> &'static dyn EnvCompleter {
     match shell {
         Shell::Bash => &Bash,
@@ -54,17 +56,12 @@ pub fn run(args: &CompletionArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     }
     if let Some(chosen) = args.shell {
         let mut script = Vec::new();
-        shell(chosen)
-            .write_registration(
-                SHELL_VARIABLE,
-                "kubectl-ichor",
-                "kubectl-ichor",
-                "kubectl-ichor",
-                &mut script,
-            )
-            .map_err(|error| {
-                Error::failed(format!("failed to generate the completion script: {error}"))
-            })?;
+        let name = "kubectl-ichor";
+        let written =
+            shell(chosen).write_registration(SHELL_VARIABLE, name, name, name, &mut script);
+        written.map_err(|error| {
+            Error::failed(format!("failed to generate the completion script: {error}"))
+        })?;
         io.out(&String::from_utf8_lossy(&script));
     }
     Ok(exit::DONE)
@@ -73,18 +70,12 @@ pub fn run(args: &CompletionArgs, io: &mut Io<'_>) -> Result<u8, Error> {
 /// Writes the wrapper script into `folder`. krew links only one executable, and kubectl looks for
 /// completions under a different name.
 fn install(folder: &Path) -> Result<std::path::PathBuf, Error> {
-    let (name, text) = if cfg!(windows) {
-        (
-            format!("{COMPLETER}.cmd"),
-            "@echo off\r\nkubectl-ichor __complete %*\r\n".to_owned(),
-        )
+    let (suffix, text) = if cfg!(windows) {
+        (".cmd", "@echo off\r\nkubectl-ichor __complete %*\r\n")
     } else {
-        (
-            COMPLETER.to_owned(),
-            "#!/bin/sh\n# Completes `kubectl ichor ...` for kubectl's own shell completion.\nexec kubectl-ichor __complete \"$@\"\n".to_owned(),
-        )
+        ("", SCRIPT)
     };
-    let file = folder.join(name);
+    let file = folder.join(format!("{COMPLETER}{suffix}"));
     let failed = |error: std::io::Error| {
         Error::failed(format!("failed to write {}: {error}", file.display()))
             .note("Pass a writable directory on your PATH to --install.")

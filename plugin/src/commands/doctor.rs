@@ -66,12 +66,8 @@ pub async fn run(session: &Session, args: &DoctorArgs, io: &mut Io<'_>) -> Resul
         .await?
         .ok_or_else(|| Error::failed("the checks did not finish within --timeout"))?;
     io.show(&checks, checks::lines(&checks))?;
-    let passes = |check: &Check| matches!(check.state, State::Ok | State::Warning);
-    if checks.iter().all(passes) {
-        Ok(exit::DONE)
-    } else {
-        Ok(exit::WAIT)
-    }
+    let fails = |check: &Check| matches!(check.state, State::Wrong | State::Unknown);
+    Ok(exit::wait_if(checks.iter().any(fails)))
 }
 
 /// Treats not-found and forbidden errors as results. Any other error ends the command.
@@ -115,12 +111,8 @@ async fn gather(session: &Session) -> Result<Found, Error> {
         (clusters, machines)
     };
     let clusters = seen(clusters)?;
-    let namespaces: BTreeSet<&str> = clusters
-        .iter()
-        .flatten()
-        .flatten()
-        .map(|cluster| namespace_of(&cluster.metadata))
-        .collect();
+    let known = checks::items(&clusters);
+    let namespaces: BTreeSet<_> = known.iter().map(|c| namespace_of(&c.metadata)).collect();
     let listed = join_all(namespaces.into_iter().map(async |namespace| {
         let listed = is_listed(session, namespace).await;
         let listed = seen(listed)?.map(|listed| listed.filter(|listed| *listed).map(|_| ()));
@@ -128,7 +120,7 @@ async fn gather(session: &Session) -> Result<Found, Error> {
     }));
     let machines = seen(machines)?;
     let storage = async {
-        let local = clusters.iter().flatten().flatten().find(|c| c.is_local())?;
+        let local = known.iter().find(|c| c.is_local())?;
         let mut stores = crate::plan::storage::read(session, local).await;
         if let Ok(stores) = &mut stores {
             stores.waive(local, None);
@@ -137,9 +129,9 @@ async fn gather(session: &Session) -> Result<Found, Error> {
     };
     let (listed, mut evidence, storage, health_checks) = tokio::join!(
         listed,
-        Box::pin(evidence::gather(session, &clusters, &machines)),
+        Box::pin(evidence::gather(session, known, checks::items(&machines))),
         Box::pin(storage),
-        Box::pin(health_checks::gather(session, &clusters)),
+        Box::pin(health_checks::gather(session, known)),
     );
     evidence.storage = storage;
     Ok(Found {

@@ -12,6 +12,7 @@ use crate::args::cluster::ClusterArg;
 use crate::args::examples;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
+use crate::git::items;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 
@@ -47,29 +48,30 @@ const LASTING: [&str; 4] = [
     names::MAY_BE_OFF,
 ];
 
+const TRACKING_LABELS: [&str; 3] = [
+    "app.kubernetes.io/instance",
+    "app.kubernetes.io/managed-by",
+    "argocd.argoproj.io/instance",
+];
+
 pub async fn run(session: &Session, args: &ExportArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     let (cluster, only) = (args.cluster.name(), &args.only);
     let cluster = resources::named_or_only_cluster(session, cluster, "export").await?;
     let (name, namespace) = (name_of(&cluster.metadata), Some(session.namespace.as_str()));
     let (mut objects, mut selected) = (Vec::new(), BTreeSet::new());
+    let reference = "/spec/clusterRef/name";
     for (kind, plural, cluster_name) in [
         (Exported::Cluster, "talosclusters", "/metadata/name"),
-        (Exported::Machines, "talosmachines", "/spec/clusterRef/name"),
-        (
-            Exported::Patches,
-            "talosconfigpatches",
-            "/spec/clusterRef/name",
-        ),
+        (Exported::Machines, "talosmachines", reference),
+        (Exported::Patches, "talosconfigpatches", reference),
     ] {
         // Untyped, so that the fields of a newer release are kept.
         let is_wanted = only.is_empty() || only.contains(&kind);
         if !is_wanted && !only.contains(&Exported::Machines) {
             continue;
         }
-        let mut all = match session
-            .list::<Value>(&resources::path(plural, namespace), "")
-            .await
-        {
+        let path = resources::path(plural, namespace);
+        let mut all = match session.list::<Value>(&path, "").await {
             Err(_) if !is_wanted => {
                 io.note(&format!("Warning: {plural} could not be listed, so a label that they select may be missing."));
                 continue;
@@ -134,73 +136,51 @@ pub async fn run(session: &Session, args: &ExportArgs, io: &mut Io<'_>) -> Resul
 /// The label keys in every selector within `value`.
 fn selected_labels(value: &Value) -> Vec<String> {
     match value {
-        Value::Array(items) => items.iter().flat_map(selected_labels).collect(),
+        Value::Array(list) => list.iter().flat_map(selected_labels).collect(),
         Value::Object(fields) => {
-            let labels = value["matchLabels"]
-                .as_object()
-                .into_iter()
-                .flatten()
-                .map(|(key, _)| key.as_str());
-            let expressions = value["matchExpressions"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(|own| own["key"].as_str());
-            labels
-                .chain(expressions)
-                .map(str::to_owned)
-                .chain(fields.values().flat_map(selected_labels))
-                .collect()
+            let labels = value["matchLabels"].as_object().into_iter().flatten();
+            let expressions = items(&value["matchExpressions"]).iter();
+            let mut keys: Vec<_> = labels.map(|(key, _)| key.clone()).collect();
+            keys.extend(expressions.filter_map(|term| Some(term["key"].as_str()?.to_owned())));
+            keys.extend(fields.values().flat_map(selected_labels));
+            keys
         }
         _ => Vec::new(),
+    }
+}
+
+/// Filters the entries of the map at `pointer`.
+fn retain(object: &mut Value, pointer: &str, keep: impl Fn(&str, &Value) -> bool) {
+    if let Some(Value::Object(map)) = object.pointer_mut(pointer) {
+        map.retain(|key, value| keep(key, value));
     }
 }
 
 fn clean(mut object: Value, selected: &BTreeSet<String>) -> Value {
     let is_machine = object["kind"] == "TalosMachine";
     let prefix = |key: &str| key.split('/').next().unwrap_or_default().to_owned();
-    if let Some(labels) = object
-        .pointer_mut("/metadata/labels")
-        .and_then(Value::as_object_mut)
-    {
-        labels.retain(|key, _| {
-            if is_machine && selected.contains(key) {
-                return true;
-            }
-            ![
-                "app.kubernetes.io/instance",
-                "app.kubernetes.io/managed-by",
-                "argocd.argoproj.io/instance",
-            ]
-            .contains(&key.as_str())
-                && FluxKind::ALL
-                    .iter()
-                    .all(|kind| kind.label_prefix() != prefix(key))
-        });
-    }
+    retain(&mut object, "/metadata/labels", |key, _| {
+        let is_tracking = TRACKING_LABELS.contains(&key)
+            || FluxKind::ALL
+                .iter()
+                .any(|kind| kind.label_prefix() == prefix(key));
+        !is_tracking || (is_machine && selected.contains(key))
+    });
     // Most of Ichor's annotations and these fields answer one situation, and must not outlive it.
-    if let Some(annotations) = object
-        .pointer_mut("/metadata/annotations")
-        .and_then(Value::as_object_mut)
-    {
-        annotations.retain(|key, _| {
-            ![names::GROUP, "meta.helm.sh"].contains(&prefix(key).as_str())
-                || LASTING.contains(&key.as_str())
-        });
-    }
-    if let Some(spec) = object["spec"].as_object_mut() {
-        // With `paused: false` in Git, a sync would end an emergency pause.
-        if let Some(rollout) = spec.get_mut("rollout").and_then(Value::as_object_mut) {
-            rollout.retain(|key, value| key != "paused" || value != false);
-        }
-        spec.retain(|key, value| match key.as_str() {
-            "join" => value == "Any",
-            "replaceMember" => false,
-            // These have defaults. Omitting another field would count as an edit of the spec.
-            "approved" | "rejected" => value != false,
-            _ => true,
-        });
-    }
+    retain(&mut object, "/metadata/annotations", |key, _| {
+        ![names::GROUP, "meta.helm.sh"].contains(&prefix(key).as_str()) || LASTING.contains(&key)
+    });
+    retain(&mut object, "/spec", |key, value| match key {
+        "join" => value == "Any",
+        "replaceMember" => false,
+        // These have defaults. Omitting another field would count as an edit of the spec.
+        "approved" | "rejected" => value != false,
+        _ => true,
+    });
+    // With `paused: false` in Git, a sync would end an emergency pause.
+    retain(&mut object, "/spec/rollout", |key, value| {
+        key != "paused" || value != false
+    });
     declared(&object)
 }
 

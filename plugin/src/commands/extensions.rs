@@ -20,6 +20,7 @@ use crate::args::cluster::OfFlag;
 use crate::args::complete::complete_machine;
 use crate::args::examples;
 use crate::args::parse::parse_machine_or_node;
+use crate::args::parse::role;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
@@ -71,8 +72,8 @@ pub enum ExtensionsAction {
 #[derive(Args, Clone, Debug)]
 pub struct ExtensionsScope {
     /// Select the machines with this role. Defaults to all machines
-    #[arg(long, value_parser = ["controlplane", "worker"], conflicts_with_all = ["machine", "selector"])]
-    pub role: Option<String>,
+    #[arg(long, value_parser = role(), conflicts_with_all = ["machine", "selector"])]
+    pub role: Option<MachineRole>,
     /// Select these TalosMachines or Nodes
     #[arg(long, value_name = "MACHINE", value_delimiter = ',', conflicts_with = "selector", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
     pub machine: Vec<String>,
@@ -141,8 +142,7 @@ impl Selection {
             }));
         } else if scope.machine.is_empty() {
             let roles = [MachineRole::ControlPlane, MachineRole::Worker].into_iter();
-            let roles =
-                roles.filter(|role| scope.role.as_deref().is_none_or(|r| r == role.as_str()));
+            let roles = roles.filter(|role| scope.role.is_none_or(|only| only == *role));
             targets.extend(roles.map(|role| MachineTarget {
                 role: Some(role),
                 ..MachineTarget::default()

@@ -75,9 +75,10 @@ pub async fn run(session: &Session, args: &InitArgs, io: &mut Io<'_>) -> Result<
         let there = declared.there.join(", ");
         io.note(&format!("Existing objects, left unchanged: {there}."));
     }
-    let creations = missing.iter().filter(|_| args.apply);
-    let needs = creations.map(|(place, _)| AccessReview::from(&place.request("create")));
-    access::preflight(session, &needs.collect::<Vec<_>>()).await?;
+    for (place, _) in missing.iter().filter(|_| args.apply) {
+        let review = AccessReview::from(&place.request("create"));
+        access::refuse_if_denied(session, &review, &[review.verb]).await?;
+    }
     let mut account = None;
     let mut items = Vec::new();
     // Also start the first YAML document with a separator, so that it can be appended to a file.

@@ -118,13 +118,10 @@ async fn end_starts(
     let started = operations
         .iter()
         .filter(|o| o.is_automatic() && o.annotation(names::START).is_some());
-    access::preflight_each(
-        session,
-        "talosoperations",
-        "patch",
-        started.clone().map(|o| name_of(&o.metadata)),
-    )
-    .await?;
+    for operation in started.clone() {
+        let name = name_of(&operation.metadata);
+        access::preflight(session, "talosoperations", name, &["patch"]).await?;
+    }
     if cluster.annotation(names::START).is_some() {
         resources::patch(session, cluster, Start::patch(None)).await?;
     }

@@ -21,6 +21,7 @@ use crate::args::complete::complete_machine;
 use crate::args::examples;
 use crate::args::machines::{MachineArg, WipeFlags};
 use crate::args::parse::parse_machine_or_node;
+use crate::client::consent::Consent;
 use crate::client::objects::Objects;
 use crate::client::removed::became;
 use crate::client::resources::{self, name_of};
@@ -30,7 +31,6 @@ use crate::plan::replace::{
     self, Step, check_pair, in_maintenance, is_dead, is_ready, is_spare, require_unmanaged,
     was_wiped,
 };
-use crate::client::consent::Consent;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::ui::output;
@@ -143,13 +143,8 @@ async fn exchange(
                     ""
                 }
             );
-            session.obtain(
-                Consent::Typed {
-                    warning,
-                    word: name,
-                },
-                io,
-            )?;
+            let word = name;
+            session.obtain(Consent::Typed { warning, word }, io)?;
         }
     }
     // Resuming a held removal needs another confirmation.
@@ -199,11 +194,8 @@ async fn exchange(
         && let Ok(left) = find(session, name).await
     {
         let around = Objects::around(session, &left).await;
-        io.out_lines(removal::lines(
-            &left,
-            &around.group(&left),
-            &session.format(io),
-        ));
+        let (group, format) = (around.group(&left), session.format(io));
+        io.out_lines(removal::lines(&left, &group, &format));
     }
     Ok(code)
 }
@@ -337,11 +329,8 @@ async fn wait_for_maintenance(
 
 /// Whether a reset leaves the machine powered off, as it does on cloud platforms.
 fn powers_off(machine: &TalosMachine) -> bool {
-    machine
-        .status
-        .as_ref()
-        .and_then(|status| status.powers_off_after_reset)
-        == Some(true)
+    let status = machine.status.as_ref();
+    status.is_some_and(|status| status.powers_off_after_reset == Some(true))
 }
 
 async fn join(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
@@ -382,11 +371,8 @@ async fn dry_run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Resu
     let verdict = report.plan.verdict;
     if verdict == Verdict::Refuse || (verdict == Verdict::Wait && !args.wipe.queue) {
         let message = format!("the replacement of {name} would be blocked");
-        return Err(Error::blocked(
-            verdict == Verdict::Refuse,
-            report.plan.reasons(),
-            message,
-        ));
+        let is_refused = verdict == Verdict::Refuse;
+        return Err(Error::blocked(is_refused, report.plan.reasons(), message));
     }
     permitted?;
     if let Some(with) = with

@@ -25,11 +25,11 @@ use crate::args::examples;
 use crate::args::parse::{parse_machine_or_node, parse_status_target};
 use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
 use crate::client::access;
+use crate::client::consent::Consent;
 use crate::client::kinds::{Kind, Named};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
-use crate::client::consent::Consent;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::watch::work;
@@ -125,13 +125,9 @@ async fn patch(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Err
         .hint("To see its state:", ichor("why", format!("tcp/{name}"))));
     };
     let tried: Vec<_> = machines.iter().map(|m| name_of(&m.metadata)).collect();
-    access::preflight_each(
-        session,
-        "talosmachines",
-        "patch",
-        tried[1..].iter().copied(),
-    )
-    .await?;
+    for name in &tried[1..] {
+        access::preflight(session, "talosmachines", name, &["patch"]).await?;
+    }
     for machine in &machines {
         let hold = Holder::Machine(machine).hold(HoldKind::Trial);
         resources::patch(session, machine, release(&hold)).await?;

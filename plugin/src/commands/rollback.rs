@@ -5,16 +5,16 @@ use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCompleter;
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::installation::InstallationState;
-use ichor_api::operation::RollbackOperation;
+use ichor_api::machine::MachineRole;
 use ichor_api::upgrade::Component;
-use ichor_api::{TalosCluster, TalosMachine, TalosOperationSpec};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rollout::Kind;
 use ichor_text::shell::Command;
 use ichor_text::{count, printable};
 use ichor_upgrade::rollback::{blocker, image, is_rolled_back, is_selectable, is_unchanged};
 use ichor_upgrade::{Installer, Version};
 
-use crate::actions::rollback::{MOST_NAMES, ignore, ignored_checks, warn_of_waits};
+use crate::actions::rollback::{MOST_NAMES, ignore, ignored_checks, rollback_spec, warn_of_waits};
 use crate::actions::start;
 use crate::actions::submit;
 use crate::actions::submit::Submission;
@@ -22,13 +22,15 @@ use crate::args::cluster::OfFlag;
 use crate::args::complete::complete_machine;
 use crate::args::examples;
 use crate::args::machines::SelectionArgs;
+use crate::args::parse::role;
 use crate::args::write::{WatchFlag, WriteFlags};
-use crate::client::kinds::{self, Named};
+use crate::client::consent::Consent;
+use crate::client::kinds::Kind::{Cluster, Operation};
+use crate::client::kinds::Named;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
 use crate::plan::selection::Selection;
-use crate::client::consent::Consent;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 
@@ -55,8 +57,8 @@ pub struct RollbackArgs {
     #[arg(long, conflicts_with_all = ["machines", "role", "selector"])]
     pub all: bool,
     /// Select the machines with this role that run the last upgrade
-    #[arg(long, value_parser = ["controlplane", "worker"], conflicts_with = "machines")]
-    pub role: Option<String>,
+    #[arg(long, value_parser = role(), conflicts_with = "machines")]
+    pub role: Option<MachineRole>,
     /// Select the machines with these TalosMachine labels that run the last upgrade
     #[arg(short = 'l', long, value_name = "LABELS", conflicts_with = "machines", value_parser = NonEmptyStringValueParser::new())]
     pub selector: Option<String>,
@@ -77,7 +79,7 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
         machines: args.machines.iter().map(|m| m.name.clone()).collect(),
         all: args.all,
         pending: false,
-        role: args.role.clone(),
+        role: args.role,
         selector: args.selector.clone(),
         scope: args.scope.clone(),
     };
@@ -90,19 +92,14 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     let cluster = cluster_of(session, &machines).await?;
     let selected = machines.clone();
     let is_named = matches!(selection, Selection::Names(_));
-    let all = resources::machines(
-        session,
-        Some(&session.namespace),
-        Some(name_of(&cluster.metadata)),
-    )
-    .await?;
+    let name = name_of(&cluster.metadata);
+    let all = resources::machines(session, Some(&session.namespace), Some(name)).await?;
     let all = Vec::from_iter(&all);
     machines.retain(|m| is_selectable(&cluster, m, &all) || (is_named && image(m).is_some()));
     let submission = submission(session, &cluster, &machines, selection);
     if let Some(existing) = submission.existing().await? {
         if session.is_dry() {
             io.out_lines(preview(&machines));
-            io.out_lines([HOLD]);
         }
         let ignored = ignored_checks(session, &cluster, args.ignore_checks, io).await?;
         if args.ignore_checks && session.is_dry() {
@@ -128,7 +125,6 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     }
     submission.check_admission(io).await?;
     io.out_lines(preview(&machines));
-    io.out_lines([HOLD]);
     warn_of_blockers(&machines, io);
     let ignored = ignored_checks(session, &cluster, args.ignore_checks, io).await?;
     Box::pin(warn_of_waits(
@@ -142,7 +138,7 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     let question = format!(
         "Drain, roll back and reboot {} in {}?",
         count(machines.len(), "machine"),
-        session.locate(name_of(&cluster.metadata))
+        session.locate(name)
     );
     session.obtain(Consent::Required(&question), io)?;
     if session.is_dry() {
@@ -156,12 +152,7 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
 /// The cluster whose upgraded machines are all meant, if `names` is that cluster or its last upgrade.
 async fn named_cluster(session: &Session, args: &RollbackArgs) -> Result<Option<String>, Error> {
     let names = &args.machines[..];
-    let is_whole = |own: &Named| {
-        matches!(
-            own.kind,
-            Some(kinds::Kind::Cluster | kinds::Kind::Operation)
-        )
-    };
+    let is_whole = |named: &Named| matches!(named.kind, Some(Cluster | Operation));
     let found = match names {
         [only] if is_whole(only) => Some(Found::named(session, only).await?),
         [only] if resources::find_machine(session, &only.name).await.is_err() => {
@@ -205,13 +196,7 @@ fn submission<'a>(
     } else {
         selection
     };
-    let mut spec = TalosOperationSpec {
-        rollback: Some(RollbackOperation {
-            target: selection.target(machines),
-        }),
-        ..TalosOperationSpec::default()
-    };
-    name_of(&cluster.metadata).clone_into(&mut spec.cluster_ref.name);
+    let spec = rollback_spec(name_of(&cluster.metadata), selection, machines);
     Submission {
         session,
         spec,
@@ -311,6 +296,7 @@ fn preview(machines: &[TalosMachine]) -> Vec<String> {
             format!("  Talos stays at {version}. This undoes only the last change of the schematic, such as an added extension.")
         }));
     }
+    lines.push(HOLD.to_owned());
     lines
 }
 

@@ -32,7 +32,7 @@ const SEARCH_MANUALLY: &str =
     "Search the Argo CD or Flux source for the object's manifest manually.";
 
 /// The location of an object's manifest in Git.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Whereabouts {
     /// `KIND/NAME`.
@@ -41,7 +41,6 @@ pub struct Whereabouts {
     pub manager: Option<String>,
     /// The repository, without credentials.
     pub repository: Option<String>,
-    /// The branch.
     pub branch: Option<String>,
     /// The file's path, relative to the repository root.
     pub file: Option<String>,
@@ -53,11 +52,8 @@ pub struct Whereabouts {
 }
 
 pub async fn run(session: &Session, args: &WhereArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    let found = find(
-        session,
-        &crate::client::target::declared(session, &args.object).await,
-    )
-    .await?;
+    let object = crate::client::target::declared(session, &args.object).await;
+    let found = find(session, &object).await?;
     if io.document(&found)? {
         return Ok(exit::DONE);
     }
@@ -89,12 +85,7 @@ async fn find(session: &Session, object: &Object) -> Result<Whereabouts, Error> 
     let gathered = of_object(session, object).await?;
     let mut found = Whereabouts {
         object: format!("{}/{}", object.kind, object.name),
-        manager: None,
-        repository: None,
-        branch: None,
-        file: None,
-        line: None,
-        notice: None,
+        ..Whereabouts::default()
     };
     match &gathered.tracking {
         TrackingDecision::Known(nobody) if !nobody.is_managed() => {
@@ -139,10 +130,8 @@ async fn find(session: &Session, object: &Object) -> Result<Whereabouts, Error> 
             ));
         }
         (None, None) => {
-            return Err(no(
-                "the GitOps source is unknown".to_owned(),
-                SEARCH_MANUALLY,
-            ));
+            let why = "the GitOps source is unknown".to_owned();
+            return Err(no(why, SEARCH_MANUALLY));
         }
     };
     let request = PullRequest {
@@ -155,23 +144,15 @@ async fn find(session: &Session, object: &Object) -> Result<Whereabouts, Error> 
     };
     let look = async {
         let checkout = gitops::open(session, &gathered, &request).await?;
-        let (sources, object) = (
-            gitops::sources(&gathered, &request),
-            gitops::object(&gathered),
-        );
-        let place = checkout.find(&sources, &object).await?;
+        let sources = gitops::sources(&gathered, &request);
+        let place = checkout.find(&sources, &gitops::object(&gathered)).await?;
         Ok::<_, git::Error>((checkout.remote.page(), checkout.branch, place))
     };
-    let (page, branch, place) = look.await.map_err(|why| {
-        no(
-            why.to_string(),
-            if why.is_permanent() {
-                SEARCH_MANUALLY
-            } else {
-                why.next()
-            },
-        )
-    })?;
+    let (page, branch, place) = match look.await {
+        Ok(found) => found,
+        Err(why) if why.is_permanent() => return Err(no(why.to_string(), SEARCH_MANUALLY)),
+        Err(why) => return Err(no(why.to_string(), why.next())),
+    };
     found.repository = Some(page);
     found.branch = Some(branch);
     found.file = Some(place.file);

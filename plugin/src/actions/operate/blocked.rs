@@ -43,10 +43,11 @@ impl Operate<'_> {
     /// Fails if the plan of the first machine does not allow the operation to start. With
     /// `--watch`, a blocked operation stays queued.
     pub(super) async fn check_plan(&self) -> Result<(), Error> {
-        let Some(machine) = self
+        let member = self
             .machines
             .iter()
-            .find(|m| ichor_rules::membership::is_member(m))
+            .find(|m| ichor_rules::membership::is_member(m));
+        let Some(machine) = member
             .or(self.machines.first())
             .filter(|_| !self.session.watch)
         else {
@@ -58,9 +59,8 @@ impl Operate<'_> {
             plan => plan?,
         };
         let blocking = plan.blocking();
-        let refused = blocking
-            .iter()
-            .any(|check| check.verdict == Verdict::Refuse);
+        let refused = blocking.iter().any(|c| c.verdict == Verdict::Refuse);
+        let has_reason = |reason| blocking.iter().any(|c| c.reason() == Some(reason));
         if blocking.is_empty() || (self.args.queue && !refused) {
             return Ok(());
         }
@@ -69,10 +69,7 @@ impl Operate<'_> {
             "the {verb} of {name} is blocked and was not queued:"
         )];
         lines.extend(render::causes(&plan));
-        if blocking
-            .iter()
-            .any(|check| check.reason() == Some(BlockedReason::EtcdUnhealthy))
-        {
+        if has_reason(BlockedReason::EtcdUnhealthy) {
             lines.extend(self.quorum_advice().await.map(str::to_owned));
         }
         let here = self.session.here();
@@ -83,24 +80,14 @@ impl Operate<'_> {
             lines.push(format!("For details:\n  {command}{here}"));
             lines.extend((!refused).then(|| self.queue_advice()));
             if blocking.iter().all(|check| check.rule == Rule::Storage) {
-                let waiver = Command::new("kubectl ichor")
-                    .arg(&verb)
-                    .arg(name)
-                    .words(self.mode_flag())
-                    .words(WAIVER);
+                let waiver = self.command_for(name).words(WAIVER);
                 lines.push(format!(
                     "To continue now, and risk taking the last replica of a volume offline:\n  {waiver}{here}"
                 ));
             }
-            if self.request.spec.reboot.is_some()
-                && blocking
-                    .iter()
-                    .any(|check| check.reason() == Some(BlockedReason::NodeUnreachable))
-            {
-                let skip = self
-                    .session
-                    .suggest("kubectl ichor resume --skip", name, "");
-                lines.push(format!("Then, to continue without {name}:\n  {skip}"));
+            if self.request.spec.reboot.is_some() && has_reason(BlockedReason::NodeUnreachable) {
+                let skip = ichor("resume --skip", name);
+                lines.push(format!("Then, to continue without {name}:\n  {skip}{here}"));
             }
         }
         Err(Error::blocked(refused, plan.reasons(), lines.join("\n")))
@@ -114,15 +101,9 @@ impl Operate<'_> {
         if !blocking.iter().any(is_waivable) || blocking.iter().any(is_observed) {
             return None;
         }
-        let command = Command::new("kubectl ichor")
-            .arg(verb(self.action))
-            .arg(&plan.machine)
-            .words(self.mode_flag())
-            .words("--allow-downtime");
+        let command = self.command_for(&plan.machine).words("--allow-downtime");
         let here = self.session.here();
-        let has_image = blocking
-            .iter()
-            .any(|check| check.rule == Rule::Installation);
+        let has_image = blocking.iter().any(|c| c.rule == Rule::Installation);
         let effect = if has_image {
             "that upgrade"
         } else {
@@ -140,13 +121,9 @@ impl Operate<'_> {
         };
         let plans = Box::pin(plans).await;
         let mut lines = render::warnings(&verb(self.action), plans.as_deref());
-        lines.extend(
-            plans
-                .iter()
-                .flatten()
-                .find_map(|plan| self.override_advice(plan)),
-        );
-        let mut pods = plans.iter().flatten().flat_map(|plan| &plan.pods);
+        let each = plans.iter().flatten();
+        lines.extend(each.clone().find_map(|plan| self.override_advice(plan)));
+        let mut pods = each.flat_map(|plan| &plan.pods);
         if pods.any(|pod| pod.blocked_by.is_some()) {
             lines.push(
                 "While a drain is blocked, its Node stays cordoned and other work on the cluster is delayed."
@@ -188,11 +165,8 @@ impl Operate<'_> {
             lines.extend(self.quorum_advice().await.map(str::to_owned));
         }
         lines.push(self.queue_advice());
-        Err(Error::blocked(
-            false,
-            Vec::from_iter(reason(&operation)),
-            lines.join("\n"),
-        ))
+        let reasons = Vec::from_iter(reason(&operation));
+        Err(Error::blocked(false, reasons, lines.join("\n")))
     }
 
     /// Deletes exactly this version, so that an operation that has since started is left alone.
@@ -200,6 +174,12 @@ impl Operate<'_> {
         let (meta, api) = (&operation.metadata, self.session.api::<TalosOperation>());
         let (uid, version) = (meta.uid.clone(), meta.resource_version.clone());
         self.session.delete(&api, name_of(meta), uid, version).await
+    }
+
+    /// This command for one machine.
+    fn command_for(&self, machine: &str) -> Command {
+        let command = Command::new("kubectl ichor").arg(verb(self.action));
+        command.arg(machine).words(self.mode_flag())
     }
 
     fn mode_flag(&self) -> &'static str {

@@ -4,10 +4,10 @@ use ichor_api::operation::NodeAction;
 use ichor_text::count;
 
 use super::{Operate, is_power_cycle, verb};
+use crate::client::consent::Consent;
 use crate::client::resources::{self, name_of};
 use crate::plan::disruption::Disruption;
 use crate::plan::{gather, rollout, storage};
-use crate::client::consent::Consent;
 use crate::ui::error::{Error, exit};
 use crate::ui::format::escaped;
 use crate::ui::io::Io;

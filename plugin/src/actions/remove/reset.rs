@@ -60,11 +60,7 @@ async fn request(
     remove.plan(&machine, io).await?;
     submission.check_admission(io).await?;
     if !remove.accepted.is_empty() {
-        access::preflight(
-            session,
-            &access::needs(session, "talosmachines", &name, &["patch"]),
-        )
-        .await?;
+        access::preflight(session, "talosmachines", &name, &["patch"]).await?;
     }
     if !session.is_dry() {
         let question = format!(

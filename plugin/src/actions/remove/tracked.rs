@@ -87,11 +87,9 @@ impl Remove<'_> {
             WritePlan::Override { then, .. } => {
                 run.check_permissions().await?;
                 if run.warn_of_imminent_revert(io) || !confirmed {
-                    self.confirm(
-                        io,
-                        &format!("{what} {fate} immediately, without waiting for a review in Git."),
-                        &self.name,
-                    )?;
+                    let warning =
+                        format!("{what} {fate} immediately, without waiting for a review in Git.");
+                    self.confirm(io, &warning, &self.name)?;
                 }
                 let deleting = async {
                     match self.mark_and_delete(machine.clone(), io).await {
@@ -119,12 +117,13 @@ impl Remove<'_> {
         if io.is_document() {
             let finished = Ok(run.written(Written::Direct));
             self.gated().show(&finished, io)?;
-        } else if self.session.is_dry() {
-            self.done(io, "would be removed");
-        } else if self.args.queue {
-            self.done(io, "is queued for removal");
-        } else {
-            self.done(io, "is being removed");
+        } else if !io.name("TalosMachine", &self.name) {
+            let result = match (self.session.is_dry(), self.args.queue) {
+                (true, _) => "would be removed",
+                (false, true) => "is queued for removal",
+                (false, false) => "is being removed",
+            };
+            io.out_lines([self.result_line(result)]);
         }
         self.follow(&machine, io).await
     }
@@ -142,14 +141,10 @@ impl Remove<'_> {
         if gated.offer_override(&ended, io).await {
             return Box::pin(self.decided(machine, gated, confirmed, io)).await;
         }
-        let begun = matches!(&ended, Ok(finished) if finished.written == Written::Override);
-        if begun {
-            let followed = self.follow(&machine, io).await?;
-            return Ok(if followed == exit::DONE {
-                code
-            } else {
-                followed
-            });
+        if ended.is_ok_and(|finished| finished.written == Written::Override)
+            && let failed @ 1.. = self.follow(&machine, io).await?
+        {
+            return Ok(failed);
         }
         Ok(code)
     }

@@ -6,7 +6,6 @@ mod source;
 use ichor_api::history::ChangeRecord;
 use ichor_api::{TalosConfigPatch, TalosConfigPatchSpec, names};
 use ichor_diagnosis::advice::is_unedited;
-use ichor_diagnosis::findings::patch::pending;
 use ichor_machine_config::{ParsedPatch, Sensitivity, on_record};
 use ichor_text::{abridged, printable};
 use serde_json::Value;
@@ -31,6 +30,7 @@ use crate::view::config::plan;
 use crate::view::undo::{Report, headline};
 use crate::watch::wait;
 use crate::watch::work;
+use std::collections::BTreeSet;
 
 const UNTIL_THE_MERGE: &str = "The machines return after the merge. Until then the change can reach further machines, unless you add --override.";
 
@@ -60,21 +60,16 @@ pub async fn run(
         scene,
         name,
         live: scene.patches.iter().find(|p| name_of(&p.metadata) == name),
-        records: scene.history.changes.iter().rev().filter(is_own).collect(),
+        records: scene.changes().filter(is_own).collect(),
         options,
     };
     let mut report = Report {
         change: run.records.first().map(|own| (*own).clone()),
         ..Report::default()
     };
-    io.out_lines(
-        run.records
-            .first()
-            .map(|own| headline(own, session.clock())),
-    );
-    let found = Box::pin(run.source())
-        .await
-        .map_err(|error| run.pause_first(error))?;
+    io.out_lines(report.change.iter().map(|c| headline(c, session.clock())));
+    let found = Box::pin(run.source()).await;
+    let found = found.map_err(|error| run.pause_first(error))?;
     let past = found.as_ref().map(|found| &found.past);
     if let Some(past) = past {
         report.commit = Some(past.commit.clone());
@@ -164,9 +159,7 @@ impl Run<'_> {
 
     /// A refusal must not leave the patch spreading.
     fn pause_first(&self, error: Error) -> Error {
-        if !pending(&self.scene.patches, &Vec::from_iter(&self.scene.machines)).contains(self.name)
-            || self.scene.cluster.rollout().paused
-        {
+        if !self.scene.pending().contains(self.name) || self.scene.cluster.rollout().paused {
             return error;
         }
         error.first_hint(
@@ -253,38 +246,24 @@ impl Run<'_> {
         let error = self.refused(
             "it is not managed from Git, and Ichor does not keep the earlier text of a patch",
         );
-        let entries = self
-            .scene
-            .machines
-            .iter()
+        let machines = self.scene.machines.iter();
+        let entries = machines
+            .clone()
             .flat_map(on_record)
-            .filter(|own| own.patch == self.name);
-        let changed = self
-            .scene
-            .machines
-            .iter()
-            .filter_map(|m| m.recovery())
-            .flat_map(|own| &own.entries);
-        let titles: std::collections::BTreeSet<_> = entries
-            .map(|own| ichor_machine_config::title(&own.map, &own.key))
-            .collect();
-        let recent: Vec<_> = titles
-            .iter()
-            .filter(|own| changed.clone().any(|title| title == *own))
-            .map(String::as_str)
-            .collect();
-        let settings = match &recent[..] {
-            [] => format!(
-                "The patch sets {}.",
-                abridged(&titles.iter().map(String::as_str).collect::<Vec<_>>(), 10)
-            ),
-            recent => format!("The last change set {}.", abridged(recent, 10)),
-        };
+            .filter(|e| e.patch == self.name);
+        let titles = entries.map(|entry| ichor_machine_config::title(&entry.map, &entry.key));
+        let titles = Vec::from_iter(titles.collect::<BTreeSet<_>>());
+        let recoveries = machines.filter_map(|machine| machine.recovery());
+        let mut recent = titles.clone();
+        recent.retain(|title| recoveries.clone().any(|r| r.entries.contains(title)));
         let settings = if titles.is_empty() {
             String::new()
+        } else if recent.is_empty() {
+            format!("The patch sets {}.", abridged(&titles, 10))
         } else {
-            printable(&settings).into_owned()
+            format!("The last change set {}.", abridged(&recent, 10))
         };
+        let settings = printable(&settings);
         Err(match &live.spec.patch_from {
             Some(source) => error.hint(
                 format!("{settings} To edit its Secret:").trim_start(),
@@ -306,10 +285,8 @@ impl Run<'_> {
         let proposed = match (before.map(decode), self.live) {
             (Some(None), _) | (None, None) => None,
             (Some(Some(mut patch)), _) => {
-                patch
-                    .metadata
-                    .namespace
-                    .clone_from(&scene.cluster.metadata.namespace);
+                let namespace = &scene.cluster.metadata.namespace;
+                patch.metadata.namespace.clone_from(namespace);
                 Some(ParsedPatch::new(patch))
             }
             (None, Some(live)) => {
@@ -321,15 +298,12 @@ impl Run<'_> {
                 Some(deleted)
             }
         };
-        io.out_lines([
-            match (before, past.is_some_and(|own| own.after.is_none())) {
-                (None, _) => format!("TalosConfigPatch {name} is new, and will be deleted."),
-                (_, true) => format!("TalosConfigPatch {name} will be restored."),
-                (_, false) => {
-                    format!("TalosConfigPatch {name} will return to its state before that commit.")
-                }
-            },
-        ]);
+        let effect = match (before, past.is_some_and(|past| past.after.is_none())) {
+            (None, _) => "is new, and will be deleted",
+            (_, true) => "will be restored",
+            (_, false) => "will return to its state before that commit",
+        };
+        io.out_lines([format!("TalosConfigPatch {name} {effect}.")]);
         io.out_lines(past.map(restored_lines).unwrap_or_default());
         let is_hidden = before.is_some() && past.is_some_and(is_opaque);
         if let Some(proposed) = proposed.filter(|own| !is_hidden || own.entries.is_ok()) {
@@ -340,12 +314,8 @@ impl Run<'_> {
                     ..plan::Patch::default()
                 },
             });
-            predict(
-                &mut report,
-                vec![proposed],
-                patch::parse(scene.patches.clone(), std::slice::from_ref(&scene.cluster)),
-                &scene.machines,
-            );
+            let stored = patch::parse(scene.patches.clone(), std::slice::from_ref(&scene.cluster));
+            predict(&mut report, vec![proposed], stored, &scene.machines);
         }
         let dropped = report.paths(|own| own.action == plan::Action::Remove);
         if !dropped.is_empty() {
@@ -361,7 +331,7 @@ impl Run<'_> {
         if before.is_some() || report.patches.iter().any(|own| !own.groups.is_empty()) {
             io.out_lines(report.lines(self.session.format(io).width));
         }
-        let mut others = pending(&scene.patches, &Vec::from_iter(&scene.machines));
+        let mut others = scene.pending();
         // With --override, the start names them.
         others.retain(|own| *own != name && !self.session.overridden);
         let notes = [
@@ -405,8 +375,10 @@ impl Run<'_> {
             .map(|past| format!("Undo commit {}", past.commit.id))
             .unwrap_or_default();
         if self.live.is_none() {
-            // An override has deleted the patch, and its pull request may be missing.
-            return Box::pin(self.propose_alone(found, &Work::Remove, io)).await;
+            return match found {
+                Some(found) => Box::pin(self.propose_deletion(found, io)).await,
+                None => Ok(Done::default()),
+            };
         }
         let start = Box::pin(self.start(io)).await?;
         let confirmed = session.with_consent();
@@ -441,13 +413,8 @@ impl Run<'_> {
                 "for a patch, --ignore-checks requires --override",
             ));
         }
-        let mut start = WithPatch::prepare(
-            &self.session.with_consent(),
-            self.name,
-            &[self.name.to_owned()],
-            io,
-        )
-        .await?;
+        let (confirmed, names) = (self.session.with_consent(), [self.name.to_owned()]);
+        let mut start = WithPatch::prepare(&confirmed, self.name, &names, io).await?;
         if ignore_checks {
             io.out_lines(start.ignore_checks());
         }
@@ -459,10 +426,7 @@ impl Run<'_> {
             return Ok(exit::DONE);
         }
         let before = past.and_then(|past| past.before.as_ref());
-        let live = self
-            .live
-            .map(|own| serde_json::json!(own))
-            .unwrap_or_default();
+        let (session, live) = (self.session, serde_json::json!(self.live));
         let is_restored = |object: &Value| match before {
             None => object.is_null(),
             Some(_) if past.is_some_and(is_opaque) => {
@@ -471,25 +435,15 @@ impl Run<'_> {
             }
             Some(before) => spec_of(Some(object)) == spec_of(Some(before)),
         };
-        wait::for_sync(
-            self.session,
-            Action::UpdatePatch,
-            self.name,
-            is_restored,
-            io,
-        )
-        .await?;
+        wait::for_sync(session, Action::UpdatePatch, self.name, is_restored, io).await?;
         work::patches(self.session, self.scene.name(), [self.name], io).await
     }
 
     /// Whether `undo --override` has created the patch, and no sync has changed it since.
     fn is_recreated(&self) -> bool {
-        let mut annotations = self
-            .live
-            .filter(|own| is_unedited(own))
-            .into_iter()
-            .flat_map(|own| &own.metadata.annotations);
-        annotations.any(|own| own.contains_key(names::UNDOES))
+        let unedited = self.live.filter(|patch| is_unedited(patch));
+        let annotations = unedited.and_then(|patch| patch.metadata.annotations.as_ref());
+        annotations.is_some_and(|all| all.contains_key(names::UNDOES))
     }
 }
 

@@ -23,12 +23,7 @@ pub enum Chosen<'a> {
 impl<'a> Chosen<'a> {
     /// The change of `record`. An undo or a rollback stands for the upgrade that it takes back.
     pub(super) fn of(record: &'a ChangeRecord, scene: &'a Scene) -> Option<Self> {
-        let mut earlier = scene
-            .history
-            .changes
-            .iter()
-            .rev()
-            .skip_while(|own| own.id != record.id);
+        let mut earlier = scene.changes().skip_while(|own| own.id != record.id);
         let undone = match (record.type_, &record.undoes) {
             (ChangeType::Patch | ChangeType::PatchDeletion, _) => {
                 return Some(Self::Patch(&record.name));
@@ -82,31 +77,23 @@ pub fn choose<'a>(
         )
     };
     let Some(Named { name, kind }) = named else {
+        let scene = &scenes[0];
+        let message = format!(
+            "TalosCluster {} has no recorded upgrade or patch",
+            scene.name()
+        );
         return Ok((
-            &scenes[0],
-            newest(&scenes[0])?.ok_or_else(|| {
-                list(Error::failed(format!(
-                    "TalosCluster {} has no recorded upgrade or patch",
-                    scenes[0].name()
-                )))
-            })?,
+            scene,
+            newest(scene)?.ok_or_else(|| list(Error::failed(message)))?,
         ));
     };
-    let recorded = |own: Kind, recorded_kind: &str| {
-        let mut all = scenes
-            .iter()
-            .filter(|_| kind.is_none_or(|kind| kind == own));
-        all.find_map(|scene| {
-            let mut changes = scene
-                .history
-                .changes
-                .iter()
-                .filter(|c| c.type_ != ChangeType::Override);
-            Some((
-                scene,
-                changes.rfind(|c| c.kind == recorded_kind && c.name == *name)?,
-            ))
-        })
+    let may_be = |wanted: Kind| kind.is_none_or(|kind| kind == wanted);
+    let recorded = |wanted: Kind, recorded_kind: &str| {
+        let is_named = |c: &&ChangeRecord| {
+            c.type_ != ChangeType::Override && c.kind == recorded_kind && c.name == *name
+        };
+        let mut all = scenes.iter().filter(|_| may_be(wanted));
+        all.find_map(|scene| Some((scene, scene.changes().find(is_named)?)))
     };
     if let Some((scene, record)) = recorded(Kind::Operation, "TalosOperation") {
         let chosen = Chosen::of(record, scene).ok_or_else(|| {
@@ -127,13 +114,12 @@ pub fn choose<'a>(
     let patched = scenes
         .iter()
         .find(has_patch)
-        .filter(|_| kind.is_none_or(|kind| kind == Kind::Patch));
+        .filter(|_| may_be(Kind::Patch));
     if let Some(scene) = patched.or(recorded(Kind::Patch, "TalosConfigPatch").map(|found| found.0))
     {
         return Ok((scene, Chosen::Patch(name)));
     }
-    let is_cluster =
-        |scene: &&Scene| scene.name() == name && kind.is_none_or(|kind| kind == Kind::Cluster);
+    let is_cluster = |scene: &&Scene| scene.name() == name && may_be(Kind::Cluster);
     if let Some(scene) = scenes.iter().find(is_cluster) {
         return Ok((scene, Chosen::Upgrade(reverted(scene))));
     }
@@ -143,15 +129,10 @@ pub fn choose<'a>(
         _ => "change",
     };
     let missing = Error::not_found(format!("{subject} {name}"), &session.namespace);
-    if scenes
-        .iter()
-        .flat_map(|scene| &scene.machines)
-        .any(|m| name_of(&m.metadata) == name)
-    {
-        return Err(missing.hint(
-            "To return only that machine to its previous image:",
-            ichor("rollback", name),
-        ));
+    let mut machines = scenes.iter().flat_map(|scene| &scene.machines);
+    if machines.any(|m| name_of(&m.metadata) == name) {
+        let text = "To return only that machine to its previous image:";
+        return Err(missing.hint(text, ichor("rollback", name)));
     }
     Err(list(missing))
 }
@@ -170,7 +151,7 @@ fn newest(scene: &Scene) -> Result<Option<Chosen<'_>>, Error> {
     if let Some(change) = reverted(scene) {
         return Ok(Some(Chosen::Upgrade(Some(change))));
     }
-    let all = scene.history.changes.iter().rev();
+    let all = scene.changes();
     let mut all = all
         .filter_map(|own| Some((own, Chosen::of(own, scene)?)))
         .peekable();
@@ -197,10 +178,7 @@ fn newest(scene: &Scene) -> Result<Option<Chosen<'_>>, Error> {
         }
     }
     if choices.len() < 2 {
-        let unrecorded = scene
-            .unrecorded
-            .as_ref()
-            .map(|change| Chosen::Upgrade(Some(change)));
+        let unrecorded = scene.unrecorded.as_ref().map(Some).map(Chosen::Upgrade);
         return Ok(choices.pop().or(unrecorded));
     }
     let error = Error::usage(

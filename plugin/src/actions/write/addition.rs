@@ -16,11 +16,9 @@ use crate::ui::markdown::escape;
 /// A new machine for a cluster that Git manages.
 #[derive(Clone, Copy, Debug)]
 pub struct Addition<'a> {
-    /// The connection.
     pub session: &'a Session,
     /// The TalosCluster and its GitOps state.
     pub cluster: &'a Gathered,
-    /// The new machine.
     pub machine: &'a TalosMachine,
     /// The manifest of `machine`.
     pub manifest: &'a Value,
@@ -30,9 +28,7 @@ pub struct Addition<'a> {
 
 impl Addition<'_> {
     /// Opens the pull request.
-    ///
-    /// # Errors
-    /// If that is impossible, or Git has a different machine with this name.
+    /// Fails if that is impossible, or Git has a different machine with this name.
     pub async fn propose(&self, request: &PullRequest) -> Result<Proposed, Error> {
         let (session, cluster) = (self.session, self.cluster);
         let checkout = gitops::open(session, cluster, request).await?;

@@ -16,9 +16,7 @@ const ASKED: &str = "ichor.maesh.dev/asked-at-admission";
 /// Determines whether Git manages the object when `why` prevents reading that directly, by sending
 /// a harmless write through admission as a server dry run. Callers with `override` are always
 /// admitted, so the dry run would prove nothing and is skipped for them.
-///
-/// # Errors
-/// If the caller has no permission to write the object.
+/// Fails if the caller has no permission to write the object.
 pub async fn asked(
     session: &Session,
     action: Action,
@@ -29,11 +27,7 @@ pub async fn asked(
     let review = access::override_of(session, action.resource(), name);
     if !matches!(access::may(session, &review).await, Ok(false)) {
         // The advice to add --override would not help.
-        if let Err(denied) = access::require(session, &review, action.write_verbs()).await
-            && denied.is_refused()
-        {
-            return Err(denied);
-        }
+        access::refuse_if_denied(session, &review, action.write_verbs()).await?;
         return Ok(TrackingDecision::CannotTell(why));
     }
     let api = super::api(session, action);

@@ -23,15 +23,10 @@ const NOBODYS: [&str; 1] = ["kubectl.kubernetes.io/last-applied-configuration"];
 /// Why the provided content is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Wrong {
-    /// The content is not text.
     #[error("the content is not valid UTF-8 or UTF-16")]
     NotText,
-    /// The patch exceeds the resource's size limit.
     #[error("the patch has {has} characters, which exceeds the limit of {PATCH_LIMIT}")]
-    TooLong {
-        /// The patch's length in characters.
-        has: usize,
-    },
+    TooLong { has: usize },
     /// The content is a bare patch, and is invalid.
     #[error(transparent)]
     Patch(#[from] PatchError),
@@ -41,24 +36,14 @@ pub enum Wrong {
     /// The content describes a different object, or is not a valid object.
     #[error("{0}")]
     Object(String),
-    /// The manifest changes fields other than `spec.patch`.
     #[error(
         "update-patch can change only spec.patch, but the manifest also changes {}. Edit other fields in Git, or with kubectl edit tcp if the object is not deployed from Git", .fields.join(", ")
     )]
-    OtherFields {
-        /// The other changed fields.
-        fields: Vec<String>,
-    },
-    /// The manifest is based on an outdated generation.
+    OtherFields { fields: Vec<String> },
     #[error(
         "the manifest is based on generation {theirs}, but the object in the cluster is now at generation {now}. Get the current version and make your change again"
     )]
-    Stale {
-        /// The manifest's `metadata.generation`.
-        theirs: i64,
-        /// The live object's generation.
-        now: i64,
-    },
+    Stale { theirs: i64, now: i64 },
 }
 
 /// The new content of a TalosConfigPatch.
@@ -74,9 +59,7 @@ pub struct Content {
 
 impl Content {
     /// Parses and validates the provided content.
-    ///
-    /// # Errors
-    /// If the content is invalid. Messages never quote values, because a patch may hold secrets.
+    /// Fails if the content is invalid. Messages never quote values, because a patch may hold secrets.
     pub fn read(bytes: &[u8], consent: &Consent) -> Result<Self, Wrong> {
         let text = ichor_text::decode(bytes).ok_or(Wrong::NotText)?;
         // YAML accepts both line endings, but only text with LF endings can be written as a
@@ -134,9 +117,7 @@ impl Content {
     }
 
     /// Compares the rest of the provided manifest with the stored `object`.
-    ///
-    /// # Errors
-    /// If the manifest is for another object, or changes more than the patch.
+    /// Fails if the manifest is for another object, or changes more than the patch.
     pub fn fits(&self, object: &Value) -> Result<(), Wrong> {
         let Some(given) = &self.object else {
             return Ok(());
@@ -202,18 +183,13 @@ fn is_of_kubernetes(document: &Value) -> bool {
 
 /// Lists the fields, other than `spec.patch`, in which `given` differs from the stored object.
 fn other_fields(given: &Value, object: &Value) -> Vec<String> {
-    let mut fields = Vec::new();
     let known = ["apiVersion", "kind", "metadata", "spec", "status"];
     let keys = |value: &Value| -> Vec<String> {
-        let map = value.as_object();
-        map.map(|map| map.keys().cloned().collect())
-            .unwrap_or_default()
+        let entries = value.as_object().into_iter().flatten();
+        entries.map(|(key, _)| key.clone()).collect()
     };
-    fields.extend(
-        keys(given)
-            .into_iter()
-            .filter(|k| !known.contains(&k.as_str())),
-    );
+    let mut fields = keys(given);
+    fields.retain(|key| !known.contains(&key.as_str()));
     // Omitted keys are not changes, because a manifest from Git has fewer than the live object.
     for map in ["labels", "annotations"] {
         for key in keys(&given["metadata"][map]) {

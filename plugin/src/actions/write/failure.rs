@@ -52,7 +52,7 @@ async fn denial(session: &Session, error: Error, action: Action, name: &str) -> 
         (Some("tracked"), Some(status)) if status.code == 403 => {
             let review = access::override_of(session, action.resource(), name);
             let actor = access::actor(session).await;
-            let grant = access::grant(&review, &actor, &session.given);
+            let grant = access::grant(&review, &[review.verb], &actor, &session.given);
             Error::refused(format!("{}\n{grant}", status.message))
         }
         (Some(_), Some(status)) if status.code == 503 => Error::failed(format!(

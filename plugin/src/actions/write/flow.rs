@@ -18,10 +18,11 @@ use super::{Call, Wanted, gitops};
 use crate::actions::audit::{AuditRecord, GitResult};
 use crate::actions::start::WithPatch;
 use crate::client::access;
+use crate::client::consent::Consent;
 use crate::client::session::Session;
+use crate::git::Change;
 use crate::git::{Checkout, Error as GitError, Outcome};
 use crate::plan::write::{Action, Edit, PullRequest, WritePlan, plan_write};
-use crate::client::consent::Consent;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::watch::wait::Attempts;
@@ -35,7 +36,6 @@ pub type Interrupt<'i> = Pin<&'i mut dyn Future<Output = ()>>;
 pub struct GatedWrite<'a> {
     pub session: &'a Session,
     pub call: Call<'a>,
-    /// The name of the object.
     pub name: &'a str,
     /// Whether to write before Git has the change.
     pub overridden: bool,
@@ -120,7 +120,6 @@ pub struct Finished {
     /// The machine-readable result.
     pub record: AuditRecord,
 
-    /// What was written.
     pub written: Written,
     /// The outcome of the pull request, if one was needed and could be opened.
     pub proposal: Option<Outcome>,
@@ -154,7 +153,6 @@ impl Finished {
 /// A gated write that failed.
 #[derive(Debug)]
 pub struct Failed {
-    /// The cause.
     pub error: Error,
     /// The change to apply to Git manually, if that is the remaining option.
     pub patch: Option<String>,
@@ -186,7 +184,6 @@ impl From<Error> for Box<Failed> {
 #[derive(Debug)]
 pub struct Run<'a> {
     gated: &'a GatedWrite<'a>,
-    /// The state read from the cluster.
     pub gathered: Gathered,
     wanted: Wanted,
     actor: String,
@@ -259,15 +256,17 @@ impl<'a> Run<'a> {
 
     fn decide(&self) -> WritePlan {
         let gated = self.gated;
-        plan_write(
-            &self
-                .gathered
-                .snapshot(gated.action(), self.consent_in_git, gated.overridden),
-        )
+        let (action, consent) = (gated.action(), self.consent_in_git);
+        plan_write(&self.gathered.snapshot(action, consent, gated.overridden))
     }
 
     fn words(&self) -> Words {
         words(self.gated.action())
+    }
+
+    /// The fields that the write sets. Empty for a deletion.
+    fn changes(&self) -> &[Change] {
+        self.wanted.write.changes()
     }
 
     /// The object's kind and name, as in `TalosMachine m1`.
@@ -287,10 +286,8 @@ impl<'a> Run<'a> {
     /// The result of the write itself, before anything is proposed.
     pub fn written(&self, written: Written) -> Finished {
         let (gated, actor) = (self.gated, self.actor.clone());
-        let (action, kind) = (
-            gated.action().audit(written == Written::Override),
-            gated.action().kind(),
-        );
+        let action = gated.action().audit(written == Written::Override);
+        let kind = gated.action().kind();
         Finished {
             record: AuditRecord::new(gated.session, actor, &action, kind, gated.name),
             written,
@@ -312,9 +309,6 @@ impl<'a> Run<'a> {
     }
 
     /// Proposes the change without writing to the cluster.
-    ///
-    /// # Errors
-    /// If no pull request could be opened.
     pub async fn through_git(&self, request: &PullRequest) -> Result<Finished, Box<Failed>> {
         let proposed = match self.propose(request, false).await {
             Ok((proposed, _)) => proposed,
@@ -346,10 +340,8 @@ impl<'a> Run<'a> {
                 "If the manifest was already deleted from Git, add --override to remove the machine.".clone_into(&mut next);
             }
             GitError::CannotTell(_) if !self.gated.session.is_dry() => {
-                next = format!(
-                    "{next}\n{}",
-                    self.save(patch.as_deref(), Some(edit)).message
-                );
+                let saved = self.save(patch.as_deref(), Some(edit));
+                next = format!("{next}\n{}", saved.message);
             }
             _ => {}
         }

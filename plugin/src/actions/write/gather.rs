@@ -23,11 +23,8 @@ use crate::ui::error::Error;
 /// The TalosCluster of an object.
 #[derive(Debug)]
 pub enum Cluster {
-    /// The TalosCluster as stored.
     Found(Box<TalosCluster>),
-    /// The TalosCluster does not exist.
     Absent,
-    /// The TalosCluster could not be read.
     CannotTell(CannotTell),
 }
 
@@ -43,9 +40,7 @@ impl Cluster {
 /// The state read for one object.
 #[derive(Debug)]
 pub struct Gathered {
-    /// Namespace.
     pub namespace: String,
-    /// Name.
     pub name: String,
     /// The object as it is stored.
     pub object: Value,
@@ -59,15 +54,12 @@ pub struct Gathered {
     pub origin: Option<Origin>,
     /// The source in the form that the write plan uses.
     pub source: Option<Source>,
-    /// Its TalosCluster.
     pub cluster: Cluster,
 }
 
 impl Gathered {
     /// Reads the object that `action` targets, and its GitOps state.
-    ///
-    /// # Errors
-    /// If the object itself cannot be read. Other read failures are recorded in the result.
+    /// Fails if the object itself cannot be read. Other read failures are recorded in the result.
     pub async fn read(
         session: &Session,
         action: Action,
@@ -91,9 +83,6 @@ impl Gathered {
     }
 
     /// Reads the GitOps state of an object that has already been fetched.
-    ///
-    /// # Errors
-    /// If `object` is not a valid Kubernetes object.
     pub async fn about(session: &Session, name: &str, object: Value) -> Result<Self, Error> {
         let reader = session.reader();
         let namespace = session.namespace.clone();
@@ -164,21 +153,16 @@ impl Gathered {
 }
 
 fn cannot_tell(read: String, error: &ReadError) -> CannotTell {
-    CannotTell {
-        read,
-        cause: error.cause(),
-    }
+    let cause = error.cause();
+    CannotTell { read, cause }
 }
 
 async fn cluster(session: &Session, object: &Value) -> Cluster {
-    let Some(name) = object
-        .pointer(if object["kind"] == "TalosCluster" {
-            "/metadata/name"
-        } else {
-            "/spec/clusterRef/name"
-        })
-        .and_then(Value::as_str)
-    else {
+    let name = match object["kind"].as_str() {
+        Some("TalosCluster") => &object["metadata"]["name"],
+        _ => &object["spec"]["clusterRef"]["name"],
+    };
+    let Some(name) = name.as_str() else {
         return Cluster::Absent;
     };
     let namespace = &session.namespace;

@@ -8,10 +8,10 @@ use crate::actions::audit::AuditRecord;
 use crate::actions::write::failure;
 use crate::actions::write::words::words;
 use crate::client::access;
+use crate::client::consent::Consent;
 use crate::git::Outcome;
 use crate::plan::write::Action;
 use crate::plan::write::Edit;
-use crate::client::consent::Consent;
 use crate::ui::error::Error;
 use crate::ui::interrupt;
 use crate::ui::io::Io;
@@ -51,10 +51,8 @@ impl GatedWrite<'_> {
         if let Some(Err(error)) = self.start.map(|start| start.result(self.name)) {
             code = io.fail(&error);
         }
-        let content_refused = match &ended {
-            Err(failed) => failure::content_refused(&failed.error),
-            Ok(_) => None,
-        };
+        let failed = ended.as_ref().err();
+        let content_refused = failed.and_then(|failed| failure::content_refused(&failed.error));
         Ok(Ended {
             code,
 
@@ -164,12 +162,7 @@ impl GatedWrite<'_> {
             io.out_lines([format!("{object} {name:?} {said}{dry}")]);
         }
         Self::patch(finished.patch.as_deref(), io);
-        io.out_lines(
-            finished
-                .proposal
-                .iter()
-                .map(|outcome| in_git(finished, outcome)),
-        );
+        io.out_lines(finished.proposal.iter().map(|git| in_git(finished, git)));
         if let Some(notice) = &finished.record.notice {
             io.note(notice);
         }

@@ -8,6 +8,7 @@ use super::{objects, patches, upgrade};
 use crate::client::resources::name_of;
 use crate::plan::upgrade::downtime_hold;
 use crate::view::check::{Effect, Step};
+use ichor_api::upgrade::Component;
 
 pub struct Forecast<'r> {
     pub review: &'r Review,
@@ -30,7 +31,24 @@ pub struct Cluster<'r> {
     pub machines: Vec<(Option<&'r TalosMachine>, &'r TalosMachine)>,
 }
 
+/// The machines of the TalosCluster `cluster` in one revision.
+pub fn members<'r>(
+    objects: &'r Objects,
+    cluster: &Key,
+) -> impl Iterator<Item = (&'r Key, &'r TalosMachine)> {
+    objects.machines.iter().filter(move |(key, machine)| {
+        key.namespace == cluster.namespace && machine.spec.cluster_ref.name == cluster.name
+    })
+}
+
 impl<'r> Cluster<'r> {
+    /// Whether the merge changes the target version of `component`.
+    pub fn edits(&self, component: Component) -> bool {
+        let target = self.new.target_version(component);
+        self.old
+            .is_none_or(|old| old.target_version(component) != target)
+    }
+
     /// The cluster's patches in one revision.
     pub fn patches(&self, objects: &'r Objects) -> Vec<(&'r Key, &'r TalosConfigPatch)> {
         let all = objects.patches.iter();
@@ -51,24 +69,16 @@ impl<'r> Forecast<'r> {
             findings: Vec::new(),
         };
         for (key, new) in &review.after.clusters {
-            let old = review
-                .before
-                .clusters
-                .get(key)
-                .filter(|old| !old.is_observed());
-            let machines = review.after.machines.iter().filter(|(own, machine)| {
-                own.namespace == key.namespace
-                    && machine.spec.cluster_ref.name == key.name
-                    && machine.spec.approved
-            });
+            let old = review.before.clusters.get(key).filter(|c| !c.is_observed());
             let earlier = |key| {
                 review
                     .before
                     .machines
                     .get(key)
-                    .filter(|own: &&TalosMachine| own.spec.approved && old.is_some())
+                    .filter(|m| m.spec.approved && old.is_some())
             };
-            let machines = machines
+            let machines = members(&review.after, key)
+                .filter(|(_, machine)| machine.spec.approved)
                 .map(|(key, machine)| (earlier(key), machine))
                 .collect();
             let cluster = Cluster {
@@ -111,7 +121,7 @@ impl<'r> Forecast<'r> {
                 Severity::Warning,
                 cluster.key,
                 "/spec/rollout/paused",
-                message.to_owned(),
+                message,
             );
         }
     }
@@ -121,27 +131,29 @@ impl<'r> Forecast<'r> {
         self.has_base && !cluster.new.is_observed()
     }
 
-    pub fn step(&mut self, key: &Key, step: Step) {
+    /// Adds a step without an effect, which the caller can then complete.
+    pub fn step(&mut self, key: &Key, description: impl Into<String>) -> &mut Step {
+        let position = self.steps.len();
         self.steps.push(Step {
             object: key.to_string(),
             namespace: key.namespace.clone(),
-            ..step
+            description: description.into(),
+            ..Step::default()
         });
+        &mut self.steps[position]
     }
 
     /// Adds a finding about the JSON pointer `field`.
-    pub fn find(&mut self, severity: Severity, key: &Key, field: &str, message: String) {
+    pub fn find(&mut self, severity: Severity, key: &Key, field: &str, message: impl Into<String>) {
         let (position, field) = (self.review.positions.get(key).copied(), field.to_owned());
-        self.findings.push((
-            Finding {
-                severity,
-                key: key.clone(),
-                position,
-                field,
-                message,
-            },
-            None,
-        ));
+        let finding = Finding {
+            severity,
+            key: key.clone(),
+            position,
+            field,
+            message: message.into(),
+        };
+        self.findings.push((finding, None));
     }
 
     /// Adds a warning that ends with a command.
@@ -165,7 +177,7 @@ impl<'r> Forecast<'r> {
     /// Lists a fact that can only prevent an announced step.
     pub fn caveat(&mut self, key: &Key, subject: &str) {
         if self.has_base {
-            self.find(Severity::NotChecked, key, "", subject.to_owned());
+            self.find(Severity::NotChecked, key, "", subject);
         }
     }
 }

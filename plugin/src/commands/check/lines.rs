@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use ichor_yaml_edit::File;
-use serde_json::Value;
 
 use crate::git::local::{Manifest, Manifests};
 
@@ -51,17 +50,11 @@ impl<'m> Lines<'m> {
             .entry(name)
             .or_insert_with(|| File::read(content))
             .as_ref()?;
-        let identity = [
-            &manifest.object["kind"],
-            &manifest.object["metadata"]["name"],
-        ]
-        .map(Value::as_str);
+        let object = &manifest.object;
+        let (kind, name) = (object["kind"].as_str(), object["metadata"]["name"].as_str());
         let mut documents = (0..).take_while(|document| file.document(*document).is_some());
-        let document = documents.find(|at| {
-            [
-                file.text(*at, &["kind"]),
-                file.text(*at, &["metadata", "name"]),
-            ] == identity
+        let document = documents.find(|&at| {
+            file.text(at, &["kind"]) == kind && file.text(at, &["metadata", "name"]) == name
         })?;
         file.line(document, path)
     }

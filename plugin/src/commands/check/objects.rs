@@ -10,8 +10,9 @@ use ichor_rules::count::stable_count;
 use serde_json::Value;
 
 use super::forecast::Forecast;
+use super::forecast::members;
 use crate::ui::error::ichor;
-use crate::view::check::{Effect, Step};
+use crate::view::check::Effect;
 
 pub fn add(forecast: &mut Forecast<'_>) {
     if !forecast.has_base {
@@ -26,11 +27,8 @@ pub fn add(forecast: &mut Forecast<'_>) {
     for change in &review.changes {
         let key = &change.key;
         add_requests(forecast, change);
-        let patch = review
-            .after
-            .patches
-            .get(key)
-            .or(review.before.patches.get(key));
+        let patch = review.after.patches.get(key);
+        let patch = patch.or(review.before.patches.get(key));
         if patch.is_some_and(|patch| !has_cluster(review, key, patch)) {
             forecast.unknown(key, "whether the change restarts or reboots machines, because the input lacks its TalosCluster");
         }
@@ -73,13 +71,7 @@ pub fn add(forecast: &mut Forecast<'_>) {
             }
         };
         if !is_described || key.kind == "TalosCluster" {
-            forecast.step(
-                key,
-                Step {
-                    description,
-                    ..Step::default()
-                },
-            );
+            forecast.step(key, description);
         }
     }
     for key in &review.unreadable_changes {
@@ -137,14 +129,8 @@ fn add_requests(forecast: &mut Forecast<'_>, change: &Change) {
             forecast.unknown(key, "whether the machine can join, and which versions it runs. Joining or upgrading it reboots it");
         }
         "TalosCluster" if new["spec"]["mode"] == "Observe" => {
-            let description = "in Observe mode, the merge changes no machine".to_owned();
-            forecast.step(
-                key,
-                Step {
-                    description,
-                    ..Step::default()
-                },
-            );
+            let description = "in Observe mode, the merge changes no machine";
+            forecast.step(key, description);
         }
         "TalosCluster" if change.old.is_none() || old["spec"]["mode"] == "Observe" => {
             forecast.unknown(key, "the pending upgrades, patches and joins that start when Ichor begins to manage the cluster. To see them: kubectl ichor status");
@@ -172,11 +158,8 @@ fn add_requests(forecast: &mut Forecast<'_>, change: &Change) {
         }
         _ => {}
     }
-    for (name, value) in new["metadata"]["annotations"]
-        .as_object()
-        .into_iter()
-        .flatten()
-    {
+    let annotations = new["metadata"]["annotations"].as_object();
+    for (name, value) in annotations.into_iter().flatten() {
         if name.starts_with(GROUP)
             && name != ALLOW_DELETE
             && old["metadata"]["annotations"][name] != *value
@@ -190,10 +173,11 @@ fn add_requests(forecast: &mut Forecast<'_>, change: &Change) {
 }
 
 fn remove(forecast: &mut Forecast<'_>, key: &Key, machine: &TalosMachine) {
-    let mut step = Step {
-        description: "delete the object".to_owned(),
-        ..Step::default()
-    };
+    let step = forecast.step(key, "delete the object");
+    if machine.consents(ALLOW_DELETE) && machine.spec.approved {
+        (step.effect, step.machines) = (Effect::Wipe, vec![key.name.clone()]);
+        step.irreversible = Some("the wipe destroys the machine's local data".to_owned());
+    }
     if !machine.consents(ALLOW_DELETE) {
         let message = format!(
             "admission refuses to prune a machine without the annotation {ALLOW_DELETE}. Unless the machine is already gone, restore its manifest, and remove the machine with this command"
@@ -208,10 +192,7 @@ fn remove(forecast: &mut Forecast<'_>, key: &Key, machine: &TalosMachine) {
             "whether etcd, spec.controlPlane.count, the remaining workers and Observe mode permit the removal",
         );
         warn_of_count(forecast, key, machine);
-        (step.effect, step.machines) = (Effect::Wipe, vec![key.name.clone()]);
-        step.irreversible = Some("the wipe destroys the machine's local data".to_owned());
     }
-    forecast.step(key, step);
 }
 
 /// The input may lack some control planes, so this warns only if the earlier revision had enough.
@@ -239,27 +220,14 @@ fn warn_of_count(forecast: &mut Forecast<'_>, key: &Key, machine: &TalosMachine)
 }
 
 fn tear_down(forecast: &mut Forecast<'_>, key: &Key, cluster: &TalosCluster) {
-    let mut step = Step {
-        description: "delete the cluster and its TalosMachines, and leave the machines running"
-            .to_owned(),
-        ..Step::default()
-    };
-    if cluster.spec.deletion_policy == DeletionPolicy::Reset {
-        let all = forecast.review.before.machines.iter();
-        let members = all.filter(|(own, machine)| {
-            own.namespace == key.namespace
-                && machine.spec.cluster_ref.name == key.name
-                && machine.spec.approved
-        });
-        step = Step {
-            description: "delete the cluster".to_owned(),
-            effect: Effect::Wipe,
-            machines: members.map(|(own, _)| own.name.clone()).collect(),
-            irreversible: Some(
-                "deletionPolicy Reset wipes every machine of the cluster".to_owned(),
-            ),
-            ..step
-        };
+    if cluster.spec.deletion_policy != DeletionPolicy::Reset {
+        let description =
+            "delete the cluster and its TalosMachines, and leave the machines running";
+        forecast.step(key, description);
+        return;
     }
-    forecast.step(key, step);
+    let wiped = members(&forecast.review.before, key).filter(|(_, m)| m.spec.approved);
+    let step = forecast.step(key, "delete the cluster");
+    (step.effect, step.machines) = (Effect::Wipe, wiped.map(|(m, _)| m.name.clone()).collect());
+    step.irreversible = Some("deletionPolicy Reset wipes every machine of the cluster".to_owned());
 }

@@ -13,7 +13,8 @@ use serde_json::json;
 use super::assumed;
 use super::forecast::{Cluster, Forecast};
 use crate::plan::upgrade::untested;
-use crate::view::check::{Effect, Step};
+use crate::view::check::Effect;
+use ichor_manifests::Key;
 
 /// The version in the spec. `None` if it is absent, or has a variable.
 pub fn version(cluster: &TalosCluster, component: Component) -> Option<Version> {
@@ -32,19 +33,14 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
     }
     let mut known = [None, None];
     for (running, component) in known.iter_mut().zip(Component::ALL) {
-        let (from, to) = (
-            cluster.old.and_then(|old| version(old, component)),
-            version(new, component),
-        );
-        let is_edited = cluster
-            .old
-            .is_none_or(|old| old.target_version(component) != new.target_version(component));
+        let from = cluster.old.and_then(|old| version(old, component));
+        let to = version(new, component);
         match (&from, &to) {
             (Some(from), Some(to)) if to < from => {
                 warn_of_lowering(forecast, cluster, component, [from, to]);
             }
             (Some(_), Some(_)) => {}
-            _ if is_edited && new.target_version(component).is_some() => {
+            _ if cluster.edits(component) && new.target_version(component).is_some() => {
                 let effect = if component == Component::Talos {
                     "reboots them"
                 } else {
@@ -79,11 +75,7 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
             .map(|own| assumed::installed(cluster, (Some(own), own), &running)),
     );
     let plan = ichor_upgrade::plan(&target, &machines);
-    let edited = Component::ALL.into_iter().find(|own| {
-        cluster
-            .old
-            .is_none_or(|old| old.target_version(*own) != new.target_version(*own))
-    });
+    let edited = Component::ALL.into_iter().find(|c| cluster.edits(*c));
     let mut reasons = Vec::new();
     for blocker in plan.blockers.iter().chain(&plan.blocked_workers) {
         // Each further machine would repeat the message.
@@ -108,7 +100,7 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
         let request = request
             .as_deref()
             .filter(|_| hop.component == Component::Talos);
-        forecast.step(key, step(hop, request));
+        add_hop(forecast, key, hop, request);
     }
     let patches = cluster.patches(&forecast.review.after).into_iter();
     let patches: Vec<_> = patches
@@ -181,40 +173,29 @@ fn stand_in(cluster: &Cluster<'_>) -> Option<TalosMachine> {
 /// No TalosMachine can have this name.
 const STAND_IN: &str = "a control plane";
 
-fn step(hop: &Hop, extensions: Option<&str>) -> Step {
-    let change = if hop.from == hop.to && hop.component == Component::Talos {
-        format!(
-            "install a new image{}",
-            extensions.map(|own| format!(": {own}")).unwrap_or_default()
-        )
-    } else {
-        format!(
-            "upgrade {}",
-            describe(
-                hop.component,
-                Some(&hop.from.to_string()),
-                &hop.to.to_string(),
-                extensions
-            )
-        )
+fn add_hop(forecast: &mut Forecast<'_>, key: &Key, hop: &Hop, extensions: Option<&str>) {
+    let is_talos = hop.component == Component::Talos;
+    let (from, to) = (hop.from.to_string(), hop.to.to_string());
+    let mut change = match extensions {
+        _ if hop.from != hop.to || !is_talos => {
+            let versions = describe(hop.component, Some(&from), &to, extensions);
+            format!("upgrade {versions}")
+        }
+        Some(extensions) => format!("install a new image: {extensions}"),
+        None => "install a new image".to_owned(),
     };
-    let names = hop.machines.iter().map(|own| own.name.clone());
-    Step {
-        description: change
-            + if hop.backup {
-                ", after an etcd backup"
-            } else {
-                ""
-            },
-        effect: if hop.component == Component::Talos {
-            Effect::Reboot
-        } else {
-            Effect::Restart
-        },
-        machines: names.filter(|name| name != STAND_IN).collect(),
-        irreversible: hop.point_of_no_return.clone(),
-        ..Step::default()
+    if hop.backup {
+        change.push_str(", after an etcd backup");
     }
+    let step = forecast.step(key, change);
+    step.effect = if is_talos {
+        Effect::Reboot
+    } else {
+        Effect::Restart
+    };
+    let names = hop.machines.iter().map(|machine| machine.name.clone());
+    step.machines = names.filter(|name| name != STAND_IN).collect();
+    step.irreversible.clone_from(&hop.point_of_no_return);
 }
 
 /// Without an earlier revision, the machines may already run an unsupported pair.
@@ -250,22 +231,17 @@ fn warn_of_lowering(
     let result = format!(
         "Ichor does not downgrade {component} to {to}, and starts no upgrade while a machine runs {from}"
     );
-    if component == Component::Kubernetes && to.minor() < from.minor() {
-        let message = format!(
-            "{result}. Such a machine cannot return to an earlier minor version. To see what the machines run"
-        );
-        return forecast.advise(
-            cluster.key,
-            &field(component),
-            message,
-            Command::new("kubectl ichor status"),
-        );
-    }
-    let message = format!("{result}. To return such machines, run this after the merge");
-    forecast.advise(
-        cluster.key,
-        &field(component),
-        message,
-        Command::new("kubectl ichor undo"),
-    );
+    let (next, command) = if component == Component::Kubernetes && to.minor() < from.minor() {
+        (
+            "Such a machine cannot return to an earlier minor version. To see what the machines run",
+            "kubectl ichor status",
+        )
+    } else {
+        (
+            "To return such machines, run this after the merge",
+            "kubectl ichor undo",
+        )
+    };
+    let (message, command) = (format!("{result}. {next}"), Command::new(command));
+    forecast.advise(cluster.key, &field(component), message, command);
 }

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
-use ichor_import::CleanBase;
 use ichor_text::{count, decode, printable};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -50,12 +49,7 @@ pub fn run(args: &CleanBaseArgs, io: &mut Io<'_>) -> Result<u8, Error> {
 
 /// Returns `None` if `content` is no machine configuration.
 fn clean(name: &str, content: &[u8], also: &[String], io: &mut Io<'_>) -> Option<String> {
-    let CleanBase {
-        text,
-        changed,
-        unknown,
-        warnings,
-    } = ichor_import::clean_base(&decode(content)?)?;
+    let cleaned = ichor_import::clean_base(&decode(content)?)?;
     // The file of one machine may be the only place that has its addresses.
     if !["controlplane.yaml", "worker.yaml"].contains(&name)
         && !also.iter().any(|other| other == name)
@@ -65,24 +59,23 @@ fn clean(name: &str, content: &[u8], also: &[String], io: &mut Io<'_>) -> Option
         )));
         return decode(content);
     }
-    io.note(&printable(&if changed.is_empty() {
-        format!("{name} has no settings to remove.")
-    } else {
-        format!(
+    io.note(&printable(&match &Vec::from_iter(cleaned.changed)[..] {
+        [] => format!("{name} has no settings to remove."),
+        changed => format!(
             "{name}: settings to remove or reset: {}.",
-            Vec::from_iter(changed).join(", ")
-        )
+            changed.join(", ")
+        ),
     }));
-    if !unknown.is_empty() {
+    if !cleaned.unknown.is_empty() {
         io.note(&printable(&format!(
             "{name} keeps these settings, because this release of Ichor does not know them or one of their fields: {}.",
-            Vec::from_iter(unknown).join(", ")
+            Vec::from_iter(cleaned.unknown).join(", ")
         )));
     }
-    for warning in warnings {
+    for warning in cleaned.warnings {
         io.note(&printable(&format!("Warning: {warning}")));
     }
-    Some(text)
+    Some(cleaned.text)
 }
 
 fn clean_directory(
@@ -96,19 +89,12 @@ fn clean_directory(
             .collect::<Result<Vec<_>, std::io::Error>>()
     });
     let mut paths = paths.map_err(|error| unreadable(input, error))?;
-    paths.retain(|path| {
-        path.is_file()
-            && path
-                .extension()
-                .is_some_and(|extension| extension == "yaml")
-    });
+    paths.retain(|path| path.is_file() && path.extension() == Some("yaml".as_ref()));
     paths.sort();
     let mut files = Vec::new();
     for path in paths {
-        let (name, text) = (
-            path.file_name().unwrap_or_default(),
-            files::read(&path, io)?.text,
-        );
+        let name = path.file_name().unwrap_or_default();
+        let text = files::read(&path, io)?.text;
         if text.contains("ENC[") {
             return Err(unreadable(&path, "the file is encrypted. Decrypt it first"));
         }

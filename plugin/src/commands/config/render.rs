@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
-use ichor_import::Rendered;
 use ichor_text::{count, printable};
 use serde_json::{Value, json};
 
@@ -35,36 +34,26 @@ pub struct RenderArgs {
 /// Writes files instead of printing, because the configurations contain the cluster's keys.
 pub async fn run(args: &RenderArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
     let objects = read(&args.filename, env, io).await?;
-    let (
-        audit,
-        Rendered {
-            configurations,
-            unused,
-            node_labels,
-            unnamed,
-            unknown_fields,
-            ..
-        },
-    ) = ichor_import::render(&objects, &args.base, &env.vars)
-        .and_then(|rendered| Ok((rendered.audit()?, rendered)))
-        .map_err(|error| failure(&format!("nothing was rendered: {error}"), ""))?;
-    for name in &unused {
+    let failed = |error| failure(&format!("nothing was rendered: {error}"), "");
+    let rendered = ichor_import::render(&objects, &args.base, &env.vars).map_err(failed)?;
+    let audit = rendered.audit().map_err(failed)?;
+    for name in &rendered.unused {
         io.note(&format!(
             "Warning: TalosConfigPatch {} is in no configuration, because it targets none of the rendered machines. Check its spec.target, or add its TalosMachines with -f FILE.",
             printable(name)
         ));
     }
-    for (machine, label) in &node_labels {
+    for (machine, label) in &rendered.node_labels {
         io.note(&printable(&format!(
             "Warning: the configuration of {machine} lacks the label {label}, because a worker's kubelet may not set it. Without Ichor, set it with kubectl label node."
         )));
     }
-    for field in &unknown_fields {
+    for field in &rendered.unknown_fields {
         io.note(&printable(&format!(
             "Warning: {field} is ignored, because the API has no such field. Check its spelling."
         )));
     }
-    for machine in &unnamed {
+    for machine in &rendered.unnamed {
         io.note(&format!("Warning: the host name of {machine} is not set to its spec.nodeName, which only a join by Ichor uses. Set the host name in a patch."));
     }
     let clean = base::clean(&audit, args.base.display()).words("--output-dir clean-base");
@@ -75,7 +64,7 @@ pub async fn run(args: &RenderArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Er
         io.note(&format!("  {command}"));
     }
     let (mut files, mut contents) = (Vec::new(), Vec::new());
-    for (name, text) in configurations {
+    for (name, text) in rendered.configurations {
         let path = args.output_dir.join(format!("{name}.yaml"));
         files.push(json!({"machine": name, "path": path.to_string_lossy()}));
         contents.push((path, text));

@@ -42,6 +42,7 @@ use self::admission::{authority, gitops, webhook};
 use self::credentials::{clusters, namespaces};
 use self::installation::{agent, in_step};
 use self::machines::machines;
+use crate::client::resources::{name_of, namespace_of};
 use crate::plan::bases::JoinSecret;
 
 pub use self::changes::{is_stopped_change, stopped_changes};
@@ -66,14 +67,17 @@ const RELOAD: i64 = 90;
 /// The result of a read: `Ok(None)` if the object is absent, `Err` with the reason if forbidden.
 pub type Seen<T> = Result<Option<T>, String>;
 
+/// The objects of a list. Empty if the list is absent or forbidden.
+pub fn items<T>(list: &Seen<Vec<T>>) -> &[T] {
+    list.iter().flatten().next().map_or(&[], Vec::as_slice)
+}
+
 /// The state read from the API server.
 #[derive(Debug)]
 pub struct Found {
-    /// The agent's Deployment.
     pub agent: Seen<Deployment>,
     /// Each object from [`shipped`], with its installed counterpart.
     pub shipped: Vec<(Value, Seen<Value>)>,
-    /// The webhook configuration.
     pub webhook: Seen<ValidatingWebhookConfiguration>,
     /// Why the API server cannot call the webhook, if it cannot.
     pub silence: Seen<String>,
@@ -81,9 +85,7 @@ pub struct Found {
     pub gitops: Seen<Vec<ServiceAccount>>,
     /// The Talos ServiceAccounts, for which Talos generates talosconfigs.
     pub talos_accounts: Seen<Vec<Value>>,
-    /// Every TalosCluster.
     pub clusters: Seen<Vec<TalosCluster>>,
-    /// Every TalosMachine.
     pub machines: Seen<Vec<TalosMachine>>,
     /// Whether the agent has access to each namespace that contains a cluster.
     pub listed: BTreeMap<String, Seen<()>>,
@@ -127,6 +129,22 @@ pub struct Evidence {
 }
 
 impl Found {
+    fn clusters(&self) -> std::slice::Iter<'_, TalosCluster> {
+        items(&self.clusters).iter()
+    }
+
+    fn machines(&self) -> std::slice::Iter<'_, TalosMachine> {
+        items(&self.machines).iter()
+    }
+
+    /// The cluster of `machine`.
+    fn cluster_of(&self, machine: &TalosMachine) -> Option<&TalosCluster> {
+        self.clusters().find(|cluster| {
+            cluster.metadata.namespace == machine.metadata.namespace
+                && name_of(&cluster.metadata) == machine.spec.cluster_ref.name
+        })
+    }
+
     /// Builds a kubectl command for this cluster.
     fn kubectl(&self, words: &'static str) -> String {
         self.command(Command::new("kubectl").words(words))
@@ -147,19 +165,15 @@ pub enum State {
     Unknown,
     /// The check found a risk that does not change the exit code.
     Warning,
-    /// The check passed.
     Ok,
 }
 
 /// One check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Check {
-    /// The name of the check.
     #[expect(clippy::struct_field_names, reason = "the name in the JSON output")]
     pub check: String,
-    /// The result.
     pub state: State,
-    /// Describes the result.
     pub message: String,
     /// The commands that fix the problem.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -170,6 +184,11 @@ pub struct Check {
 }
 
 impl Check {
+    fn with_commands(mut self, commands: impl IntoIterator<Item = String>) -> Self {
+        self.commands.extend(commands);
+        self
+    }
+
     /// Adds a line to the message.
     fn with_hint(mut self, hint: &str) -> Self {
         self.message = format!("{}.\n{}", self.message, printable(hint));
@@ -200,10 +219,20 @@ fn is_recent(at: Option<&Time>, seconds: i64, clock: Clock) -> bool {
 }
 
 fn wrong(name: impl Into<String>, message: impl Into<String>, command: String) -> Check {
-    Check {
-        commands: vec![command],
-        ..check(name, State::Wrong, message)
-    }
+    check(name, State::Wrong, message).with_commands([command])
+}
+
+fn warning(name: impl Into<String>, message: impl Into<String>) -> Check {
+    check(name, State::Warning, message)
+}
+
+fn passed(name: impl Into<String>, message: impl Into<String>) -> Check {
+    check(name, State::Ok, message)
+}
+
+/// The name of a check of one object, such as `etcd of demo in default`.
+fn title_of(subject: &str, object: &ObjectMeta) -> String {
+    format!("{subject} {} in {}", name_of(object), namespace_of(object))
 }
 
 /// Runs every check. Failures are listed first.
@@ -217,27 +246,21 @@ pub fn checks(found: &Found, clock: Clock) -> Vec<Check> {
     checks.extend([in_step(found), webhook(found, is_starting && !is_broken)]);
     checks.extend(authority(found, clock));
     checks.push(gitops(found));
-    checks.extend(found.evidence.paused_syncs.iter().map(syncs::warning));
+    checks.extend(found.evidence.paused_syncs.iter().map(syncs::paused));
     checks.extend(namespaces(found));
     checks.extend(progress::check(found, clock));
     checks.extend(clusters(found, clock));
     checks.extend(etcd::checks(found, clock));
-    checks.extend(backup::checks(found, clock));
+    let backups = |cluster| backup::of_cluster(found, cluster, clock);
+    checks.extend(found.clusters().map(backups));
     checks.extend(restore::holds(found, clock));
-    checks.extend(
-        found
-            .health_checks
-            .iter()
-            .map(|(health, access)| health_checks::report(found, health, access)),
-    );
+    for (health, access) in &found.health_checks {
+        checks.push(health_checks::report(found, health, access));
+    }
     checks.extend(health_checks::results(found, clock));
-    checks.extend(
-        found
-            .evidence
-            .bases
-            .iter()
-            .flat_map(|secret| bases::checks(found, secret)),
-    );
+    for secret in &found.evidence.bases {
+        checks.extend(bases::checks(found, secret));
+    }
     checks.extend(bases::rebuilds(found));
     checks.extend(storage::checks(found));
     checks.extend(versions::newer(found));

@@ -14,10 +14,11 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::actions::overrides;
+use crate::client::resources::name_of;
 use crate::client::resources::{self, namespace_of};
 use crate::client::session::Session;
 use crate::commands::doctor::checks::{
-    Evidence, PausedSync, Seen, is_stopped_change, needs_credentials, stopped_changes,
+    Evidence, PausedSync, is_stopped_change, needs_credentials, stopped_changes,
 };
 use crate::plan::{advice, bases};
 use crate::ui::error::Request;
@@ -31,15 +32,15 @@ struct Object {
 
 pub(super) async fn gather(
     session: &Session,
-    clusters: &Seen<Vec<TalosCluster>>,
-    machines: &Seen<Vec<TalosMachine>>,
+    clusters: &[TalosCluster],
+    machines: &[TalosMachine],
 ) -> Evidence {
     let reader = session.reader();
     let agent_pods = async {
         let pods = pods(session, names::AGENT_NAMESPACE, "").await;
         (nodes(session, &pods).await, pods)
     };
-    let each = clusters.iter().flatten().flatten();
+    let each = clusters.iter();
     let each = each.map(|cluster| Box::pin(of_cluster(session, cluster, machines)));
     let (election, (nodes, pods), patches, operations, tuppr, of_clusters) = tokio::join!(
         reader.get(names::AGENT_NAMESPACE, names::AGENT_APP),
@@ -57,12 +58,8 @@ pub(super) async fn gather(
         without_status: [patches, operations].concat(),
         ..Evidence::default()
     };
-    if evidence
-        .election
-        .as_ref()
-        .and_then(|lease| vacant_since(lease, session.clock()))
-        .is_some()
-    {
+    let lease = evidence.election.as_ref();
+    if lease.is_some_and(|lease| vacant_since(lease, session.clock()).is_some()) {
         evidence.is_etcd_full = logs_no_space(session, &evidence.pods).await;
     }
     for found in of_clusters {
@@ -72,7 +69,7 @@ pub(super) async fn gather(
         evidence.paused_syncs.extend(found.paused_syncs);
         evidence.secrets.extend(found.secrets);
     }
-    if machines.iter().flatten().flatten().any(is_cut_off) {
+    if machines.iter().any(is_cut_off) {
         evidence.pod_subnets = pod_subnets(session).await.unwrap_or_default();
     }
     evidence
@@ -82,13 +79,10 @@ pub(super) async fn gather(
 async fn of_cluster(
     session: &Session,
     cluster: &TalosCluster,
-    machines: &Seen<Vec<TalosMachine>>,
+    machines: &[TalosMachine],
 ) -> Evidence {
-    let (namespace, name) = (
-        namespace_of(&cluster.metadata),
-        resources::name_of(&cluster.metadata),
-    );
-    let mut members: Vec<_> = machines.iter().flatten().flatten().collect();
+    let (namespace, name) = (namespace_of(&cluster.metadata), name_of(&cluster.metadata));
+    let mut members: Vec<_> = machines.iter().collect();
     members.retain(|m| {
         m.spec.approved && namespace_of(&m.metadata) == namespace && m.spec.cluster_ref.name == name
     });
@@ -114,17 +108,10 @@ async fn of_cluster(
     let base = base.filter(|base| unusable.is_none() || base.audit.is_ok());
     Evidence {
         bases: base.into_iter().collect(),
-        unusable_bases: unusable
-            .into_iter()
-            .map(|cause| (key(name), cause))
-            .collect(),
+        unusable_bases: BTreeMap::from_iter(unusable.map(|cause| (key(name), cause))),
         changes,
         paused_syncs,
-        secrets: written
-            .flatten()
-            .into_iter()
-            .map(|at| (key(secret), at))
-            .collect(),
+        secrets: BTreeMap::from_iter(written.flatten().map(|at| (key(secret), at))),
         ..Evidence::default()
     }
 }
@@ -147,26 +134,20 @@ async fn paused_syncs(session: &Session, cluster: &TalosCluster) -> BTreeSet<Pau
 
 /// Each replica tries to lead every few seconds, and logs the error.
 async fn logs_no_space(session: &Session, pods: &[Pod]) -> bool {
-    let api: Api<Pod> = Api::namespaced(session.client(), names::AGENT_NAMESPACE);
     let agents = pods
         .iter()
         .filter(|pod| ichor_rules::drain::is_agent_pod(pod, names::AGENT_NAMESPACE));
     let logs = agents.map(async |pod| {
-        let name = resources::name_of(&pod.metadata);
         let params = LogParams {
             container: Some("agent".to_owned()),
             since_seconds: Some(15),
             tail_lines: Some(20),
             ..LogParams::default()
         };
-        let request = Request::one("get", "pods/log", names::AGENT_NAMESPACE, name);
-        session.bounded(request, api.logs(name, &params)).await
+        resources::agent_log(session, name_of(&pod.metadata), &params).await
     });
-    join_all(logs)
-        .await
-        .iter()
-        .flatten()
-        .any(|log| reports_no_space(log))
+    let logs = join_all(logs).await;
+    logs.iter().flatten().any(|log| reports_no_space(log))
 }
 
 async fn tuppr(session: &Session) -> Vec<String> {
@@ -174,12 +155,9 @@ async fn tuppr(session: &Session) -> Vec<String> {
     for plural in ["talosupgrades", "kubernetesupgrades"] {
         let path = format!("/apis/tuppr.home-operations.com/v1alpha1/{plural}");
         let objects = session.list::<Object>(&path, "").await;
-        found.extend(
-            objects
-                .iter()
-                .flatten()
-                .map(|o| format!("{plural}/{}", resources::name_of(&o.metadata))),
-        );
+        for object in objects.iter().flatten() {
+            found.push(format!("{plural}/{}", name_of(&object.metadata)));
+        }
     }
     found
 }
@@ -195,15 +173,8 @@ async fn nodes(session: &Session, pods: &[Pod]) -> Vec<Node> {
         .filter_map(|pod| pod.spec.as_ref()?.node_name.as_ref())
         .collect();
     let reader = session.reader();
-    let each = names
-        .into_iter()
-        .map(|name| reader.get_cluster::<Node>(name));
-    join_all(each)
-        .await
-        .into_iter()
-        .flatten()
-        .flatten()
-        .collect()
+    let read = join_all(names.iter().map(|name| reader.get_cluster::<Node>(name))).await;
+    read.into_iter().flatten().flatten().collect()
 }
 
 /// The objects of a kind that have no status.
@@ -225,11 +196,8 @@ async fn unreported(
 async fn last_write(session: &Session, namespace: &str, name: &str) -> Option<Time> {
     let secrets: Api<Secret> = Api::namespaced(session.client(), namespace);
     let request = Request::one("get", "secrets", namespace, name);
-    let metadata = session
-        .bounded(request, secrets.get_metadata(name))
-        .await
-        .ok()?
-        .metadata;
+    let read = session.bounded(request, secrets.get_metadata(name)).await;
+    let metadata = read.ok()?.metadata;
     let writes = metadata.managed_fields.into_iter().flatten();
     writes
         .filter_map(|write| write.time)

@@ -3,12 +3,12 @@
 use ichor_api::TalosCluster;
 use ichor_api::rollout::HealthCheck;
 use k8s_openapi::api::authorization::v1::ResourceAttributes;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIResourceList, ListMeta};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIResource, APIResourceList, ListMeta};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::agent_may;
-use super::checks::{Access, Matches, Seen};
+use super::checks::{Access, Matches};
 use crate::client::percent::encode;
 use crate::client::session::Session;
 use crate::ui::error::Error;
@@ -16,9 +16,9 @@ use crate::ui::error::Error;
 /// Remote clusters are left out, because the plugin has no credentials for them.
 pub(super) async fn gather(
     session: &Session,
-    clusters: &Seen<Vec<TalosCluster>>,
+    clusters: &[TalosCluster],
 ) -> Vec<(HealthCheck, Access)> {
-    let local = clusters.iter().flatten().flatten().filter(|c| c.is_local());
+    let local = clusters.iter().filter(|c| c.is_local());
     let checks = local.flat_map(|cluster| &cluster.rollout().health_checks);
     let each = checks.map(async |check| {
         let access = access(session, check).await;
@@ -41,10 +41,8 @@ async fn access(session: &Session, check: &HealthCheck) -> Result<Access, Error>
         Err(error) if error.is_not_found() => return Ok(Access::NotServed),
         served => served?.resources,
     };
-    let Some(resource) = served
-        .into_iter()
-        .find(|r| r.kind == check.kind && !r.name.contains('/'))
-    else {
+    let is_kind = |r: &APIResource| r.kind == check.kind && !r.name.contains('/');
+    let Some(resource) = served.into_iter().find(is_kind) else {
         return Ok(Access::NotServed);
     };
     let namespace = check.namespace.as_deref().filter(|_| resource.namespaced);
@@ -81,11 +79,8 @@ async fn matches(
     namespace: Option<&str>,
 ) -> Result<Matches, Error> {
     let scope = namespace.map(|name| format!("/namespaces/{}", encode(name)));
-    let path = format!(
-        "{api}{}/{}",
-        scope.as_deref().unwrap_or_default(),
-        encode(resource)
-    );
+    let within = scope.as_deref().unwrap_or_default();
+    let path = format!("{api}{within}/{}", encode(resource));
     let labels = encode(check.selector.as_deref().unwrap_or_default());
     let fields = check.name.as_ref().map(|n| format!("metadata.name={n}"));
     let fields = encode(&fields.unwrap_or_default());

@@ -49,16 +49,7 @@ pub(super) async fn run(
 ) -> Result<u8, Error> {
     let selection = Selection::read(session, scope).await?;
     if available {
-        let flag = scope.factory.as_deref();
-        offered(
-            &selection,
-            Factories {
-                flag,
-                env: &session.env,
-            },
-            io,
-        )
-        .await?;
+        offered(session, &selection, scope.factory.as_deref(), io).await?;
         return Ok(exit::DONE);
     }
     let members = selection.selected().filter(|m| may_be_member(m));
@@ -122,25 +113,26 @@ fn states<'m>(
         State::Missing
     };
     let mut states: BTreeMap<_, _> = listed.iter().map(|name| (current(name), absent)).collect();
-    states.extend(running.into_iter().map(|name| {
+    for name in running {
         let is_removed = is_pending && is_complete && !contains(listed, name);
-        (
-            current(name),
-            if is_removed {
-                State::Removing
-            } else {
-                State::Running
-            },
-        )
-    }));
+        let state = if is_removed {
+            State::Removing
+        } else {
+            State::Running
+        };
+        states.insert(current(name), state);
+    }
     Some(states)
 }
 
 async fn offered(
+    session: &Session,
     selection: &Selection,
-    factories: Factories<'_>,
+    flag: Option<&str>,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
+    let env = &session.env;
+    let factories = Factories { flag, env };
     let version = selection.version(selection.selected().next())?;
     let Some(machine) = selection.selected().next() else {
         return Ok(());
@@ -156,23 +148,12 @@ async fn offered(
         "{} offers these extensions for Talos {version}:",
         factory.url
     ));
-    let mut table = Table::new(
-        ["NAME"]
-            .into_iter()
-            .chain(io.is_wide().then_some("DESCRIPTION")),
-    );
+    let columns = if io.is_wide() { 2 } else { 1 };
+    let mut table = Table::new(["NAME", "DESCRIPTION"].into_iter().take(columns));
     for extension in offered {
-        let summary = extension
-            .description
-            .lines()
-            .next()
-            .unwrap_or_default()
-            .to_owned();
-        table.row(
-            [extension.name]
-                .into_iter()
-                .chain(io.is_wide().then_some(summary)),
-        );
+        let summary = extension.description.lines().next().unwrap_or_default();
+        let cells = [extension.name, summary.to_owned()];
+        table.row(cells.into_iter().take(columns));
     }
     io.out_lines(table.lines());
     Ok(())

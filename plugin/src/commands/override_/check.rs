@@ -9,9 +9,11 @@ use crate::actions::write::gather;
 use crate::client::access::{self, AccessReview};
 use crate::client::kinds::Object;
 use crate::client::session::Session;
+use crate::client::target;
 use crate::client::tracking;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
+use futures::future::OptionFuture;
 
 /// Explains how overrides behave while no agent is running.
 const WHEN_THE_AGENT_IS_DOWN: &str = "If no Ichor agent is running, updates with override still work but are recorded only in the API server's audit log, and deletions of machines and clusters are rejected.";
@@ -45,10 +47,7 @@ struct Checked {
 
 /// Runs `override check`. Exits with 0 if the caller may override, and with 3 otherwise.
 pub async fn run(session: &Session, object: Option<&Object>, io: &mut Io<'_>) -> Result<u8, Error> {
-    let object = futures::future::OptionFuture::from(
-        object.map(|own| crate::client::target::declared(session, own)),
-    )
-    .await;
+    let object = OptionFuture::from(object.map(|named| target::declared(session, named))).await;
     let (checked, review) = check(session, object.as_ref()).await?;
     let code = if checked.may {
         exit::DONE
@@ -98,7 +97,7 @@ pub async fn run(session: &Session, object: Option<&Object>, io: &mut Io<'_>) ->
     needed.retain(|verb| *verb != "approve");
     needed.extend((!checked.may).then_some(review.verb));
     if !needed.is_empty() {
-        lines.push(access::grant_verbs(
+        lines.push(access::grant(
             &review,
             &needed,
             &checked.actor,
@@ -113,10 +112,8 @@ pub async fn run(session: &Session, object: Option<&Object>, io: &mut Io<'_>) ->
         lines.push(String::new());
         lines.push("If you override this object now:".to_owned());
         lines.extend(forecast.lines().map(str::to_owned));
-        if checked
-            .revert
-            .as_ref()
-            .is_some_and(|revert| matches!(revert.outcome, Outcome::CannotTell { .. }))
+        if let Some(revert) = &checked.revert
+            && matches!(revert.outcome, Outcome::CannotTell { .. })
         {
             lines.push("A forecast requires the ClusterRole ichor-gitops-reader.".to_owned());
         }
@@ -177,7 +174,7 @@ async fn check(
         Checked {
             actor,
             may,
-            missing: missing.iter().map(|review| review.verb).collect(),
+            missing,
             through: if may { through } else { Vec::new() },
             incomplete,
             object: object.map(|object| format!("{}/{}", object.kind, object.name)),

@@ -140,6 +140,5 @@ pub(super) async fn permissions(
         let approval = GatedWrite::new(session, Call::Approve(joining), name_of(&new.metadata));
         return approval.preflight().await;
     }
-    let join = access::needs(session, "talosmachines", old, &["patch", "approve"]);
-    access::preflight(session, &join).await
+    access::preflight(session, "talosmachines", old, &["patch", "approve"]).await
 }

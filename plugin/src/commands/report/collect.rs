@@ -4,16 +4,14 @@ use futures::future::join_all;
 use ichor_api::names::{self, AGENT_APP, AGENT_NAMESPACE};
 use ichor_diagnosis::Given;
 use ichor_k8s::json::text;
-use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, LogParams};
+use kube::api::LogParams;
 use serde_json::{Value, json};
 
 use crate::actions::{version, why};
 use crate::client::percent::encode;
 use crate::client::resources;
 use crate::client::session::Session;
-use crate::ui::error::{Error, Request};
-use crate::ui::format::Output;
+use crate::ui::error::Error;
 use crate::ui::io::Io;
 
 /// How many of the last lines of each log are read.
@@ -31,27 +29,16 @@ pub(super) enum Content {
 pub(super) type Part = (String, Result<Content, Error>);
 
 /// Reads every part. `namespace` is `None` for all namespaces.
-///
-/// # Errors
-/// If the API server does not respond. Each part would then fail in turn.
+/// Fails if the API server does not respond. Each part would then fail in turn.
 pub(super) async fn parts(session: &Session, namespace: Option<&str>) -> Result<Vec<Part>, Error> {
     session.get::<Value>("/version").await?;
     let objects = |name: &str, list: Result<Vec<Value>, Error>| -> Part {
-        (
-            format!("{name}.yaml"),
-            list.map(|list| Content::Objects(list.into())),
-        )
+        let content = list.map(|list| Content::Objects(list.into()));
+        (format!("{name}.yaml"), content)
     };
-    let mut parts = vec![
-        (
-            "versions.yaml".to_owned(),
-            Box::pin(versions(session)).await,
-        ),
-        (
-            "why.txt".to_owned(),
-            Box::pin(explanation(session, namespace)).await,
-        ),
-    ];
+    let versions = Box::pin(versions(session)).await;
+    let why = Box::pin(explanation(session, namespace)).await;
+    let mut parts = vec![("versions.yaml".into(), versions), ("why.txt".into(), why)];
     for plural in [
         "talosclusters",
         "talosmachines",
@@ -61,13 +48,10 @@ pub(super) async fn parts(session: &Session, namespace: Option<&str>) -> Result<
         let path = resources::path(plural, namespace);
         parts.push(objects(plural, session.list::<Value>(&path, "").await));
     }
-    let own = format!(
-        "involvedObject.apiVersion={}/{}",
-        names::GROUP,
-        names::VERSION
-    );
-    let own = format!("&fieldSelector={}", encode(&own));
-    parts.push(objects("events", events(session, namespace, &own).await));
+    let (group, version) = (names::GROUP, names::VERSION);
+    let selector = encode(&format!("involvedObject.apiVersion={group}/{version}"));
+    let query = format!("&fieldSelector={selector}");
+    parts.push(objects("events", events(session, namespace, &query).await));
     parts.push(objects("leases", leases(session, namespace).await));
     let agent = Some(AGENT_NAMESPACE);
     parts.push(objects("agent/events", events(session, agent, "").await));
@@ -79,14 +63,7 @@ pub(super) async fn parts(session: &Session, namespace: Option<&str>) -> Result<
 }
 
 async fn versions(session: &Session) -> Result<Content, Error> {
-    let mut out = Vec::new();
-    let mut io = Io::new(&mut out, std::io::sink(), std::io::empty());
-    io.select_format(Some(Output::Json), false);
-    version::run(session, &mut io).await?;
-    drop(io);
-    Ok(Content::Objects(
-        serde_json::from_slice(&out).unwrap_or_default(),
-    ))
+    Ok(Content::Objects(json!(version::read(session).await?)))
 }
 
 async fn explanation(session: &Session, namespace: Option<&str>) -> Result<Content, Error> {
@@ -100,20 +77,13 @@ async fn explanation(session: &Session, namespace: Option<&str>) -> Result<Conte
     Ok(Content::Text(String::from_utf8_lossy(&out).into_owned()))
 }
 
-fn path(api: &str, namespace: Option<&str>, plural: &str) -> String {
-    match namespace {
-        Some(namespace) => format!("{api}/namespaces/{namespace}/{plural}"),
-        None => format!("{api}/{plural}"),
-    }
-}
-
 /// Oldest first.
 async fn events(
     session: &Session,
     namespace: Option<&str>,
     query: &str,
 ) -> Result<Vec<Value>, Error> {
-    let path = path("/api/v1", namespace, "events");
+    let path = resources::path_in("/api/v1", namespace, "events");
     let all = session.list::<Value>(&path, query).await?;
     let summary = |event: &Value| {
         let times = [
@@ -137,7 +107,7 @@ async fn events(
 
 /// The cluster locks.
 async fn leases(session: &Session, namespace: Option<&str>) -> Result<Vec<Value>, Error> {
-    let path = path("/apis/coordination.k8s.io/v1", namespace, "leases");
+    let path = resources::path_in("/apis/coordination.k8s.io/v1", namespace, "leases");
     let mut all = session.list::<Value>(&path, "").await?;
     all.retain(|lease| text(lease, "/metadata/name").starts_with("ichor"));
     Ok(all)
@@ -145,7 +115,7 @@ async fn leases(session: &Session, namespace: Option<&str>) -> Result<Vec<Value>
 
 /// The agent's pods, without their environment, volumes and annotations.
 async fn pods(session: &Session) -> Result<Vec<Value>, Error> {
-    let path = path("/api/v1", Some(AGENT_NAMESPACE), "pods");
+    let path = resources::path_in("/api/v1", Some(AGENT_NAMESPACE), "pods");
     let selector = encode(&format!("app.kubernetes.io/name={AGENT_APP}"));
     let query = format!("&labelSelector={selector}");
     let all = session.list::<Value>(&path, &query).await?;
@@ -172,7 +142,7 @@ async fn pods(session: &Session) -> Result<Vec<Value>, Error> {
 /// The log of a pod from [`pods`] and, after a restart, that of its previous container.
 async fn logs(session: &Session, pod: &Value) -> Vec<Part> {
     let name = text(pod, "/name");
-    let api: Api<Pod> = Api::namespaced(session.client(), AGENT_NAMESPACE);
+
     let restarted = pod["container"]["restartCount"]
         .as_u64()
         .is_some_and(|n| n > 0);
@@ -184,8 +154,7 @@ async fn logs(session: &Session, pod: &Value) -> Vec<Part> {
             tail_lines: Some(LOG_LINES),
             ..LogParams::default()
         };
-        let request = Request::one("get", "pods/log", AGENT_NAMESPACE, name);
-        let log = session.bounded(request, api.logs(name, &params)).await;
+        let log = resources::agent_log(session, name, &params).await;
         let suffix = if previous { ".previous" } else { "" };
         parts.push((format!("agent/{name}{suffix}.log"), log.map(Content::Log)));
     }

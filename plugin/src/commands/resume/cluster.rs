@@ -11,9 +11,9 @@ use ichor_text::shell::Command;
 
 use crate::actions::audit;
 use crate::actions::pause::{Route, route, set_paused};
+use crate::client::consent::Consent;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::client::consent::Consent;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 

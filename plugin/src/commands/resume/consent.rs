@@ -6,11 +6,11 @@ use ichor_diagnosis::holds::{HoldKind, Holder, release};
 use ichor_diagnosis::{findings, objects};
 
 use crate::actions::audit;
+use crate::client::consent::Consent;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
-use crate::client::consent::Consent;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 
@@ -53,10 +53,8 @@ async fn confirm(
     passed: &[&str],
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
-    let (around, name) = (
-        Objects::around(session, damaged).await,
-        name_of(&damaged.metadata),
-    );
+    let around = Objects::around(session, damaged).await;
+    let name = name_of(&damaged.metadata);
     let group = around.group(damaged);
     let cause = findings::damage(damaged).map_or_else(
         || format!("{name} has not recovered since its restart"),

@@ -30,11 +30,7 @@ impl Run<'_> {
         let created = manifest.as_ref().and_then(decode);
         if self.session.overridden {
             start::require(session, "talosclusters", scene.name()).await?;
-            access::preflight(
-                session,
-                &access::needs(session, "talosconfigpatches", "", &["create"]),
-            )
-            .await?;
+            access::preflight(session, "talosconfigpatches", "", &["create"]).await?;
         }
         scene.confirm(session, &format!("the deletion of patch {}", self.name), io)?;
         let mut live = self.live.cloned();
@@ -55,34 +51,21 @@ impl Run<'_> {
             .await
     }
 
-    pub(super) async fn propose_alone(
+    /// An override has deleted the patch, and its pull request may be missing.
+    pub(super) async fn propose_deletion(
         &self,
-        found: Option<&Found>,
-        work: &Work,
+        found: &Found,
         io: &mut Io<'_>,
     ) -> Result<Done, Error> {
-        let Some(found) = found else {
-            return Ok(Done::default());
-        };
-        self.scene.confirm(
-            self.session,
-            &format!("the last change of patch {}", self.name),
-            io,
-        )?;
-        self.propose(found, work, io).await
+        let title = format!("the last change of patch {}", self.name);
+        self.scene.confirm(self.session, &title, io)?;
+        self.propose(found, &Work::Remove, io).await
     }
 
     async fn propose(&self, found: &Found, work: &Work, io: &mut Io<'_>) -> Result<Done, Error> {
-        let Found {
-            checkout,
-            sources,
-            object,
-            past,
-        } = found;
-        let prepared = checkout
-            .prepare(sources, object, work)
-            .await
-            .map_err(|error| self.git_error(&error))?;
+        let (sources, object) = (&found.sources, &found.object);
+        let prepared = found.checkout.prepare(sources, object, work).await;
+        let prepared = prepared.map_err(|error| self.git_error(&error))?;
         let verb = if *work == Work::Remove {
             "delete"
         } else {
@@ -94,7 +77,7 @@ impl Run<'_> {
             title: format!("{verb} {object}{UNDO}"),
             body: format!(
                 "Undoes commit {} for TalosConfigPatch `{}`.",
-                past.commit.id, object.name
+                found.past.commit.id, object.name
             ),
             overridden: self.session.overridden,
         };
@@ -105,7 +88,7 @@ impl Run<'_> {
             work,
             description: &description,
         };
-        let proposed = gitops::publish(self.session, checkout, proposal).await;
+        let proposed = gitops::publish(self.session, &found.checkout, proposal).await;
         let proposed = proposed.map_err(|error| {
             Error::failed(format!("no pull request was opened: {error}")).note(error.next())
         })?;

@@ -66,17 +66,15 @@ impl Run<'_> {
                 let past = checkout
                     .last_change(&sources, &object, &synced(&gathered.owner))
                     .await?;
-                Ok::<_, git::Error>((checkout, past))
+                Ok::<_, git::Error>(Found {
+                    checkout,
+                    sources,
+                    object,
+                    past,
+                })
             };
             match Box::pin(found).await {
-                Ok((checkout, past)) => {
-                    return Ok(Some(Found {
-                        checkout,
-                        sources,
-                        object,
-                        past,
-                    }));
-                }
+                Ok(found) => return Ok(Some(found)),
                 Err(error) => failure = failure.or(Some(error)),
             }
         }
@@ -95,41 +93,30 @@ impl Run<'_> {
 
 /// The commits that the controller may have applied. Flux does not call a revision applied while its health checks fail.
 fn synced(owner: &Owner) -> Vec<String> {
-    let (object, pointers): (_, &[&str]) = match owner {
-        Owner::ArgoCd {
-            application: Answer::Found(object),
-            ..
-        } => (
-            object,
-            &[
-                "/status/operationState/syncResult/revision",
-                "/status/operationState/syncResult/revisions",
-            ],
+    let (answer, at, fields) = match owner {
+        Owner::ArgoCd { application, .. } => (
+            application,
+            "/status/operationState/syncResult",
+            ["revision", "revisions"],
         ),
-        Owner::Flux {
-            object: Answer::Found(object),
-            ..
-        } => (
+        Owner::Flux { object, .. } => (
             object,
-            &[
-                "/status/lastAppliedRevision",
-                "/status/lastAttemptedRevision",
-            ],
+            "/status",
+            ["lastAppliedRevision", "lastAttemptedRevision"],
         ),
         _ => return Vec::new(),
     };
-    let values = pointers
-        .iter()
-        .filter_map(|pointer| object.pointer(pointer));
-    let revisions = values.flat_map(|own| {
-        own.as_array()
-            .map_or(std::slice::from_ref(own), Vec::as_slice)
+    let Answer::Found(object) = answer else {
+        return Vec::new();
+    };
+    let values = fields.map(|field| object.pointer(&format!("{at}/{field}")));
+    let revisions = values.into_iter().flatten().flat_map(|value| match value {
+        Value::Array(items) => items.as_slice(),
+        single => std::slice::from_ref(single),
     });
-    let hashes = revisions
-        .filter_map(Value::as_str)
-        .filter_map(|own| own.rsplit([':', '/']).next());
+    let hashes = revisions.filter_map(|revision| revision.as_str()?.rsplit([':', '/']).next());
     hashes
-        .filter(|own| !own.is_empty())
+        .filter(|hash| !hash.is_empty())
         .map(str::to_owned)
         .collect()
 }

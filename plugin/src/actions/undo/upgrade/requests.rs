@@ -1,13 +1,13 @@
 //! Translates the plan of an undo into the operations to create and to cancel.
 
 use ichor_api::history::{ChangeRecord, ChangeType};
-use ichor_api::operation::{RollbackOperation, UpgradeOperation};
 use ichor_api::upgrade::{Component, UpgradeRequest};
 use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec, names};
 use ichor_upgrade::undo::{Return, Undo};
 use ichor_upgrade::{Version, rollback};
 
 use crate::actions::rollback::MOST_NAMES;
+use crate::actions::rollback::rollback_spec;
 use crate::actions::submit::create_operation;
 use crate::actions::undo::Scene;
 use crate::client::resources::{self, is_active_rollout, name_of};
@@ -25,6 +25,31 @@ pub struct Request {
     pub is_new: bool,
 }
 
+impl Request {
+    fn new(undo: &Undo, spec: TalosOperationSpec, machines: Vec<TalosMachine>) -> Self {
+        let mut operation = TalosOperation::new("", spec);
+        operation.metadata.annotations =
+            Some([(names::UNDOES.to_owned(), undo.undoes.clone())].into());
+        Self {
+            operation,
+            machines,
+            is_new: true,
+        }
+    }
+
+    fn existing(operation: &TalosOperation, machines: Vec<TalosMachine>) -> Self {
+        Self {
+            operation: operation.clone(),
+            machines,
+            is_new: false,
+        }
+    }
+
+    fn is_rollback(&self) -> bool {
+        self.operation.spec.rollback.is_some()
+    }
+}
+
 pub struct Requests {
     /// In the order in which they run.
     pub returns: Vec<Request>,
@@ -33,32 +58,22 @@ pub struct Requests {
 
 impl Requests {
     pub fn new(scene: &Scene, undo: &Undo, change: Option<&ChangeRecord>) -> Self {
-        let talos = undo
-            .talos
-            .iter()
-            .flat_map(|talos| rollbacks(scene, undo, talos));
-        let mut returns: Vec<_> = talos
-            .chain(
-                undo.kubernetes
-                    .iter()
-                    .map(|own| kubernetes(scene, undo, own)),
-            )
-            .collect();
+        let mut returns = Vec::new();
+        if let Some(planned) = &undo.talos {
+            returns = rollbacks(scene, undo, planned);
+        }
+        returns.extend(undo.kubernetes.iter().map(|to| kubernetes(scene, undo, to)));
         // The suspected cause goes first, because its damage can block the other return.
         let is_kubernetes = change.is_some_and(|own| own.type_ == ChangeType::KubernetesUpgrade);
-        returns.sort_by_key(|own| own.operation.spec.rollback.is_some() == is_kubernetes);
+        returns.sort_by_key(|request| request.is_rollback() == is_kubernetes);
         let own = if is_kubernetes {
             Component::Kubernetes
         } else {
             Component::Talos
         };
         let is_undone = |o: &&TalosOperation| {
-            let component = o
-                .spec
-                .upgrade
-                .as_ref()
-                .and(o.upgrade_request())
-                .map(UpgradeRequest::component);
+            let request = o.spec.upgrade.as_ref().and(o.upgrade_request());
+            let component = request.map(UpgradeRequest::component);
             is_active_rollout(o)
                 && o.undoes().is_none()
                 && returns
@@ -80,20 +95,15 @@ impl Requests {
     }
 
     pub fn first_rollback(&self) -> Option<(&TalosOperation, &[TalosMachine])> {
-        let first = self
-            .new_ones()
-            .find(|own| own.operation.spec.rollback.is_some())?;
+        let first = self.new_ones().find(|request| request.is_rollback())?;
         Some((&first.operation, &first.machines))
     }
 
     /// Drops the returns that `earlier` has made, and returns the names of the remaining machines.
     pub fn keep_new(&mut self, earlier: &Self) -> Vec<String> {
-        let has_kubernetes = earlier
-            .returns
-            .iter()
-            .any(|own| own.operation.spec.rollback.is_none());
+        let has_kubernetes = !earlier.returns.iter().all(Request::is_rollback);
         self.returns
-            .retain(|own| own.is_new && (own.operation.spec.rollback.is_some() || !has_kubernetes));
+            .retain(|request| request.is_new && (request.is_rollback() || !has_kubernetes));
         let machines = self.returns.iter().flat_map(|own| &own.machines);
         machines.map(|m| name_of(&m.metadata).to_owned()).collect()
     }
@@ -120,30 +130,11 @@ async fn create(
 ) -> Result<TalosOperation, Error> {
     let existing = async || {
         let all = resources::operations(session, Some(&session.namespace)).await?;
-        Ok(all
-            .into_iter()
-            .find(|o| o.spec == request.spec && is_active_rollout(o)))
+        let is_same = |o: &TalosOperation| o.spec == request.spec && is_active_rollout(o);
+        Ok(all.into_iter().find(is_same))
     };
-    admitted(io, async || {
-        create_operation(session, request.clone(), existing()).await
-    })
-    .await
-}
-
-fn request(
-    scene: &Scene,
-    undo: &Undo,
-    mut spec: TalosOperationSpec,
-    machines: Vec<TalosMachine>,
-) -> Request {
-    scene.name().clone_into(&mut spec.cluster_ref.name);
-    let mut operation = TalosOperation::new("", spec);
-    operation.metadata.annotations = Some([(names::UNDOES.to_owned(), undo.undoes.clone())].into());
-    Request {
-        operation,
-        machines,
-        is_new: true,
-    }
+    let create = async || create_operation(session, request.clone(), existing()).await;
+    admitted(io, create).await
 }
 
 fn machines(scene: &Scene, planned: &Return) -> Vec<TalosMachine> {
@@ -151,7 +142,7 @@ fn machines(scene: &Scene, planned: &Return) -> Vec<TalosMachine> {
         planned
             .machines
             .iter()
-            .any(|own| own.name == name_of(&m.metadata))
+            .any(|p| p.name == name_of(&m.metadata))
     };
     scene.machines.iter().filter(is_planned).cloned().collect()
 }
@@ -165,11 +156,8 @@ fn rollbacks(scene: &Scene, undo: &Undo, planned: &Return) -> Vec<Request> {
     for operation in scene.operations.iter().filter(|o| is_active_rollout(o)) {
         let covers = |m: &mut TalosMachine| {
             let name = name_of(&m.metadata);
-            let image = planned
-                .machines
-                .iter()
-                .find(|own| own.name == name)
-                .and_then(|own| own.image.as_deref());
+            let returning = planned.machines.iter().find(|p| p.name == name);
+            let image = returning.and_then(|returning| returning.image.as_deref());
             let is_alike = match operation.return_to() {
                 None => rollback::image(m) == image,
                 version => is_version(version, &planned.version),
@@ -177,28 +165,15 @@ fn rollbacks(scene: &Scene, undo: &Undo, planned: &Return) -> Vec<Request> {
             let is_due = operation
                 .entry(name)
                 .map_or(operation.entries().is_empty(), |own| !own.skipped);
-            is_alike
-                && is_due
-                && operation
-                    .spec
-                    .rollback
-                    .as_ref()
-                    .is_some_and(|own| own.target.includes(m))
+            let rollback = operation.spec.rollback.as_ref();
+            is_alike && is_due && rollback.is_some_and(|r| r.target.includes(m))
         };
         let machines: Vec<_> = rest.extract_if(.., covers).collect();
-        all.extend((!machines.is_empty()).then(|| Request {
-            operation: operation.clone(),
-            machines,
-            is_new: false,
-        }));
+        all.extend((!machines.is_empty()).then(|| Request::existing(operation, machines)));
     }
     all.extend(rest.chunks(MOST_NAMES).map(|machines| {
-        let target = Selection::Names(&[]).target(machines);
-        let spec = TalosOperationSpec {
-            rollback: Some(RollbackOperation { target }),
-            ..TalosOperationSpec::default()
-        };
-        let mut own = request(scene, undo, spec, machines.to_vec());
+        let spec = rollback_spec(scene.name(), Selection::Names(&[]), machines);
+        let mut own = Request::new(undo, spec, machines.to_vec());
         let annotations = own.operation.metadata.annotations.get_or_insert_default();
         annotations.insert(names::RETURN_TO.to_owned(), planned.version.to_string());
         own
@@ -212,23 +187,10 @@ fn kubernetes(scene: &Scene, undo: &Undo, planned: &Return) -> Request {
         is_active_rollout(o) && is_version(o.kubernetes_target(), &planned.version)
     };
     if let Some(operation) = scene.operations.iter().find(is_same) {
-        return Request {
-            operation: operation.clone(),
-            machines,
-            is_new: false,
-        };
+        return Request::existing(operation, machines);
     }
-    let upgrade = UpgradeOperation {
-        kubernetes: Some(planned.version.to_string()),
-        ..UpgradeOperation::default()
-    };
-    request(
-        scene,
-        undo,
-        TalosOperationSpec {
-            upgrade: Some(upgrade),
-            ..TalosOperationSpec::default()
-        },
-        machines,
-    )
+    let mut spec = TalosOperationSpec::default();
+    scene.name().clone_into(&mut spec.cluster_ref.name);
+    spec.upgrade.get_or_insert_default().kubernetes = Some(planned.version.to_string());
+    Request::new(undo, spec, machines)
 }

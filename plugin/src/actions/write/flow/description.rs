@@ -31,21 +31,11 @@ pub(super) struct Facts<'f> {
 
 impl Run<'_> {
     pub(super) async fn description(&self, facts: Facts<'_>) -> Description {
-        let Facts {
-            edit,
-            work,
-            in_git,
-            overridden,
-            notes,
-            forecast,
-        } = facts;
+        let (edit, overridden, in_git) = (facts.edit, facts.overridden, facts.in_git);
         let (verb, object) = (self.gated.action().verb(), gitops::object(&self.gathered));
         let live = &self.gathered.object;
-        let cluster = escape(
-            live["spec"]["clusterRef"]["name"]
-                .as_str()
-                .unwrap_or(&self.gathered.name),
-        );
+        let cluster = live["spec"]["clusterRef"]["name"].as_str();
+        let cluster = escape(cluster.unwrap_or(&self.gathered.name));
         let (user, subject) = (self.public_user(), escape(&object.to_string()));
         let mut body = if overridden {
             format!(
@@ -56,38 +46,28 @@ impl Run<'_> {
                 "{user} proposes to {verb} {subject} in cluster {cluster}. The cluster does not change until this pull request is merged and synced."
             )
         };
-        let summary = Some(self.gated.summary)
-            .filter(|text| !text.is_empty())
-            .map(|text| format!("- {}", escape(text)));
-        let changes: Vec<_> = match work {
-            Work::Remove => summary
-                .into_iter()
-                .chain([format!("- Delete the manifest of {subject}.")])
-                .collect(),
-            Work::Restore(_) => summary
-                .into_iter()
-                .chain(self.wanted.write.changes().iter().map(field))
-                .collect(),
+        let mut changes = Vec::new();
+        if matches!(facts.work, Work::Set(..)) && in_git.is_none() {
+            changes.push(format!("- Add the manifest of {subject}."));
+        }
+        if !self.gated.summary.is_empty() {
+            changes.push(format!("- {}", escape(self.gated.summary)));
+        }
+        match facts.work {
+            Work::Remove => changes.push(format!("- Delete the manifest of {subject}.")),
+            Work::Restore(_) => changes.extend(self.changes().iter().map(field)),
             // The diff is against Git, which can differ from the cluster.
-            Work::Set(changes, _) => {
-                let added = in_git
-                    .is_none()
-                    .then(|| format!("- Add the manifest of {subject}."));
+            Work::Set(fields, _) => {
                 let before = in_git.unwrap_or(live);
-                let pending = changes.iter().filter(|change| !change.is_made(before));
-                added
-                    .into_iter()
-                    .chain(summary)
-                    .chain(pending.map(field))
-                    .collect()
+                changes.extend(fields.iter().filter(|c| !c.is_made(before)).map(field));
             }
-        };
-        let notes: Vec<String> = notes.iter().map(|note| escape(note)).collect();
+        }
+        let notes: Vec<String> = facts.notes.iter().map(|note| escape(note)).collect();
         let (impact, steps) = match self.impact(edit, overridden, &cluster) {
             Some(impact) => (impact, String::new()),
             None => self.upgrade_effect(in_git).await,
         };
-        let warning = forecast.filter(|_| overridden).map(revert_warning);
+        let warning = facts.forecast.filter(|_| overridden).map(revert_warning);
         for (heading, text) in [
             ("Changes", changes.join("\n")),
             ("Impact", impact),
@@ -99,19 +79,12 @@ impl Run<'_> {
                 let _ = write!(body, "\n\n## {heading}\n\n{text}");
             }
         }
-        let (uid, changed) = (
-            self.version()[0].as_str().unwrap_or_default(),
-            self.changed(),
-        );
+        let uid = self.version()[0].as_str().unwrap_or_default();
+        let changed = self.changed();
+        let digest_of = |change| digest(uid, &pointer(change), &changed);
         let digests: Vec<_> = match edit {
             Edit::RemoveDocument => vec![digest(uid, "/spec", &Value::Null)],
-            _ => self
-                .wanted
-                .write
-                .changes()
-                .iter()
-                .map(|change| digest(uid, &pointer(change), &changed))
-                .collect(),
+            _ => self.changes().iter().map(digest_of).collect(),
         };
         let _ = write!(body, "\n\n{}", crate::git::values_mark(&digests));
         let step = match (self.gated.action(), edit) {

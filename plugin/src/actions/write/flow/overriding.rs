@@ -25,13 +25,8 @@ impl Run<'_> {
     /// The forecast, if a sync is about to revert the override.
     pub fn imminent_revert(&self) -> Option<Forecast> {
         // Reading Git would delay the write. A field that the cluster lacks is not in Git either.
-        let in_git = match self
-            .wanted
-            .write
-            .changes()
-            .first()
-            .map(|change| change.read(&self.gathered.object))
-        {
+        let main_field = self.changes().first();
+        let in_git = match main_field.map(|change| change.read(&self.gathered.object)) {
             Some(serde_json::Value::Null) => InGit::No,
             _ if self.gated.action() == Action::UpdatePatch => InGit::Yes,
             _ => InGit::Unknown,
@@ -46,11 +41,7 @@ impl Run<'_> {
         // A document contains the forecast, and an approval has already shown it.
         let is_wanted = io.is_text() && !matches!(self.gated.call, Call::ConfirmFingerprint(_));
         if let Some(forecast) = self.imminent_revert().filter(|_| is_wanted) {
-            io.note(&tracking::notice(
-                self.gated.session,
-                &forecast,
-                Forecast::notice,
-            ));
+            io.note(&self.notice(&forecast));
             self.has_warned = true;
         }
         self.has_warned && !self.gated.is_revert_accepted
@@ -58,9 +49,7 @@ impl Run<'_> {
 
     /// Overrides the object by running `write`, then proposes the change. `write` does not start
     /// if the object already has the change. Call [`Self::check_permissions`] first.
-    ///
-    /// # Errors
-    /// If the write fails, or the user interrupts.
+    /// Fails if the write fails, or the user interrupts.
     pub async fn over(
         &self,
         then: &AfterWrite,
@@ -177,15 +166,15 @@ impl Run<'_> {
         self.warn_of_revert(finished, self.forecast(InGit::Unknown));
     }
 
+    fn notice(&self, forecast: &Forecast) -> String {
+        tracking::notice(self.gated.session, forecast, Forecast::notice)
+    }
+
     fn warn_of_revert(&self, finished: &mut Finished, forecast: Forecast) {
         if self.has_warned && forecast.is_imminent() {
             finished.note(REMINDER);
         } else {
-            finished.note(&tracking::notice(
-                self.gated.session,
-                &forecast,
-                Forecast::notice,
-            ));
+            finished.note(&self.notice(&forecast));
         }
         if forecast.switches.iter().any(|switch| switch.is_paused) {
             let list = format!("kubectl ichor override list{}", self.gated.session.here());

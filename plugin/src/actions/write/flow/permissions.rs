@@ -32,12 +32,8 @@ impl Run<'_> {
             return Ok(());
         }
         let review = access::override_of(gated.session, gated.action().resource(), gated.name);
-        access::require(
-            gated.session,
-            &review,
-            &[vec![review.verb], self.verbs()].concat(),
-        )
-        .await
+        let verbs = [vec![review.verb], self.verbs()].concat();
+        access::require(gated.session, &review, &verbs).await
     }
 
     /// Checks the permissions of a direct write. A pull request needs none.
@@ -46,13 +42,8 @@ impl Run<'_> {
         if self.wanted.is_live || self.decide() != WritePlan::Direct {
             return Ok(());
         }
-        let needs = access::needs(
-            gated.session,
-            gated.action().resource(),
-            gated.name,
-            &self.verbs(),
-        );
-        access::preflight(gated.session, &needs).await
+        let resource = gated.action().resource();
+        access::preflight(gated.session, resource, gated.name, &self.verbs()).await
     }
 
     fn verbs(&self) -> Vec<&'static str> {
@@ -61,7 +52,7 @@ impl Run<'_> {
         if gated.action() == Action::DeleteMachine && !self.gathered.consents() {
             verbs.push("patch");
         }
-        let mut changes = self.wanted.write.changes().iter();
+        let mut changes = self.changes().iter();
         if changes.any(|c| matches!(c.path, [_, "join" | "replaceMember"]) && !c.is_made(object)) {
             verbs.push("approve");
         }

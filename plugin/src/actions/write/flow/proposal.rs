@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use super::description::Facts;
 use super::{Finished, Run};
 use crate::actions::write::Call;
-use crate::actions::write::gather::Gathered;
 use crate::actions::write::gitops::Proposed;
 use crate::actions::write::unknown;
 use crate::actions::write::{Write, gitops};
+use crate::git::items;
 use crate::git::{Change, Error, Prepared, Proposal, Work, patch_file};
 use crate::plan::write::{self, Edit};
 
@@ -54,7 +54,7 @@ impl Run<'_> {
     /// The object with the new values.
     pub(super) fn changed(&self) -> Value {
         let mut object = self.gathered.object.clone();
-        for change in self.wanted.write.changes() {
+        for change in self.changes() {
             change.make(&mut object);
         }
         object
@@ -132,23 +132,14 @@ impl Run<'_> {
             return Ok(());
         }
         // Git lags behind an earlier override, so only an entry that the cluster lacks is conclusive.
-        let targets = |list: &Value| -> Vec<Value> {
-            list.as_array()
-                .into_iter()
-                .flatten()
-                .map(|entry| entry["target"].clone())
-                .collect()
-        };
-        let live = targets(base.read(&self.gathered.object));
+        let targets = |list| items(list).iter().map(|entry| &entry["target"]);
+        let live: Vec<_> = targets(base.read(&self.gathered.object)).collect();
         let (what, next) = if !overridden {
             (
                 "Git and the cluster have different values for",
                 "Wait for the sync, or merge the pull request of an override. Then run the command again.",
             )
-        } else if targets(base.read(git))
-            .iter()
-            .any(|target| !live.contains(target))
-        {
+        } else if targets(base.read(git)).any(|target| !live.contains(&target)) {
             (
                 "it would delete entries that only Git has from",
                 "Add the new entries to those in Git manually.",
@@ -236,9 +227,7 @@ impl Run<'_> {
             None => (self.by_hand(edit), "txt"),
         };
         let verb = self.words().command;
-        let Gathered {
-            namespace, name, ..
-        } = &self.gathered;
+        let (namespace, name) = (&self.gathered.namespace, &self.gathered.name);
         let stem = format!("ichor-{verb}-{namespace}-{name}");
         match patch_file::leave(&self.gated.session.env, &stem, ending, &text) {
             Ok(path) => Saved {

@@ -64,16 +64,11 @@ impl<'a> Directory<'a> {
                 )));
             }
         }
-        let namespace = namespace.unwrap_or(CLUSTERS_NAMESPACE);
-        let (prefix, existing) = (
-            args.prefix.as_deref().unwrap_or_default(),
-            Existing::read(path)?,
-        );
         Ok(Some(Self {
             path,
-            namespace,
-            prefix,
-            existing,
+            namespace: namespace.unwrap_or(CLUSTERS_NAMESPACE),
+            prefix: args.prefix.as_deref().unwrap_or_default(),
+            existing: Existing::read(path)?,
         }))
     }
 

@@ -45,11 +45,7 @@ impl Existing {
                     && let Ok(file) = documents::text(&path).and_then(Documents::parse)
                 {
                     let first = file.text.lines().next().unwrap_or_default();
-                    objects.extend(
-                        file.objects
-                            .into_iter()
-                            .map(|object| (first.to_owned(), object)),
-                    );
+                    objects.extend(file.objects.into_iter().map(|o| (first.to_owned(), o)));
                 }
             }
         }
@@ -61,23 +57,22 @@ impl Existing {
         }))
     }
 
+    /// The text at `pointer` in each object of `kind`.
+    fn texts(&self, kind: &str, pointer: &str) -> impl Iterator<Item = &str> {
+        let objects = self.objects.iter().filter(move |(_, o)| o["kind"] == kind);
+        objects.map(move |(_, object)| text(object, pointer))
+    }
+
     /// The names of the objects of `kind`.
     pub fn names(&self, kind: &str) -> Vec<String> {
-        let objects = self
-            .objects
-            .iter()
-            .filter(|(_, object)| object["kind"] == kind);
-        objects
-            .map(|(_, object)| text(object, "/metadata/name").to_owned())
+        self.texts(kind, "/metadata/name")
+            .map(str::to_owned)
             .collect()
     }
 
     /// The cluster of the directory's patches, if they all have the same cluster.
     pub fn cluster(&self) -> Option<&str> {
-        let patches = self.objects.iter().map(|(_, object)| object);
-        let mut names = patches
-            .filter(|object| object["kind"] == "TalosConfigPatch")
-            .map(|patch| text(patch, "/spec/clusterRef/name"));
+        let mut names = self.texts("TalosConfigPatch", "/spec/clusterRef/name");
         let first = names.next().filter(|name| !name.is_empty())?;
         names.all(|name| name == first).then_some(first)
     }

@@ -5,22 +5,22 @@ use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 use x509_parser::pem::Pem;
 
 use super::installer::reinstall;
-use super::{Check, EXEMPT, Found, RESTART, State, check, lasts, starting, wrong};
+use super::{Check, EXEMPT, Found, RESTART, State, check, lasts, passed, starting, wrong};
 use crate::client::resources::{agent_container, name_of, namespace_of};
 
 const POD_NETWORK: &str = "The pod network may be broken. Check the CNI's pods and recent network patches. Users with the override verb can still edit or delete a patch:";
 
+const LOST_PACKETS: [&str; 4] = [
+    "deadline exceeded",
+    "Timeout",
+    "i/o timeout",
+    "no route to host",
+];
+
 /// Whether the API server's `error` says that its packets to the webhook were lost.
 fn is_unanswered(error: &str) -> bool {
     error.contains("failed calling webhook")
-        && [
-            "deadline exceeded",
-            "Timeout",
-            "i/o timeout",
-            "no route to host",
-        ]
-        .iter()
-        .any(|cause| error.contains(cause))
+        && LOST_PACKETS.iter().any(|cause| error.contains(cause))
 }
 
 /// The command that shows why the webhook's CA is not issued.
@@ -53,19 +53,15 @@ pub(super) fn webhook(found: &Found, is_starting: bool) -> Check {
         return wrong(NAME, told, found.kubectl(publisher(webhook)));
     }
     match &found.silence {
-        Ok(None) => check(NAME, State::Ok, "reachable from the API server"),
-        // A restart can put a pod on this API server's Node, which only hides the fault.
-        Ok(Some(why)) if !is_starting && is_unanswered(why) => wrong(
-            NAME,
-            format!("the test request failed: {why}"),
-            found.kubectl("get tcp -A"),
-        )
-        .with_hint(POD_NETWORK),
-        Ok(Some(why)) => wrong(
-            NAME,
-            format!("the test request failed: {why}"),
-            found.kubectl(RESTART),
-        ),
+        Ok(None) => passed(NAME, "reachable from the API server"),
+        Ok(Some(why)) => {
+            let message = format!("the test request failed: {why}");
+            // A restart can put a pod on this API server's Node, which only hides the fault.
+            if !is_starting && is_unanswered(why) {
+                return wrong(NAME, message, found.kubectl("get tcp -A")).with_hint(POD_NETWORK);
+            }
+            wrong(NAME, message, found.kubectl(RESTART))
+        }
         Err(why) => check(NAME, State::Unknown, why),
     }
 }
@@ -73,21 +69,13 @@ pub(super) fn webhook(found: &Found, is_starting: bool) -> Check {
 /// Checks the webhook's CA. Returns `None` if it cannot be read, which the webhook check reports.
 pub(super) fn authority(found: &Found, clock: Clock) -> Option<Check> {
     let webhook = found.webhook.as_ref().ok()?.as_ref()?;
-    let bundle = webhook
-        .webhooks
-        .as_ref()?
-        .first()?
-        .client_config
-        .ca_bundle
-        .as_ref()?;
+    let client = &webhook.webhooks.as_ref()?.first()?.client_config;
+    let bundle = client.ca_bundle.as_ref()?;
     let expiry = |pem: Pem| Some(pem.parse_x509().ok()?.validity().not_after.timestamp());
     let certificates = Pem::iter_from_buffer(&bundle.0).filter_map(Result::ok);
     let (state, message) = lasts(certificates.filter_map(expiry).max()?, clock);
-    let mut check = check("webhook's certificates", state, message);
-    if state == State::Wrong {
-        check.commands.push(found.kubectl(publisher(webhook)));
-    }
-    Some(check)
+    let fix = (state == State::Wrong).then(|| found.kubectl(publisher(webhook)));
+    Some(check("webhook's certificates", state, message).with_commands(fix))
 }
 
 pub(super) fn gitops(found: &Found) -> Check {
@@ -96,30 +84,19 @@ pub(super) fn gitops(found: &Found) -> Check {
         Ok(accounts) => accounts.iter().flatten(),
         Err(why) => return check(NAME, State::Unknown, why),
     };
-    let writes = |name: &str| {
-        let controllers = [
-            "application-controller",
-            "kustomize-controller",
-            "helm-controller",
-        ];
-        controllers
-            .iter()
-            .any(|controller| name.ends_with(controller))
-    };
+    let controllers = ["application", "kustomize", "helm"].map(|name| format!("{name}-controller"));
+    let writes = |name: &str| controllers.iter().any(|suffix| name.ends_with(suffix));
     let users: Vec<String> = accounts
         .map(|account| (namespace_of(&account.metadata), name_of(&account.metadata)))
         .filter(|(_, name)| writes(name))
         .map(|(namespace, name)| format!("system:serviceaccount:{namespace}:{name}"))
         .collect();
     if users.is_empty() {
-        return check(NAME, State::Ok, "not installed");
+        return passed(NAME, "not installed");
     }
     let Ok(Some(agent)) = &found.agent else {
-        return check(
-            NAME,
-            State::Unknown,
-            "cannot read the exempt service accounts from the agent's Deployment",
-        );
+        let message = "cannot read the exempt service accounts from the agent's Deployment";
+        return check(NAME, State::Unknown, message);
     };
     let env = agent_container(agent).and_then(|c| c.env.as_ref());
     let variable = |name: &str| env?.iter().find(|env| env.name == name)?.value.as_deref();
@@ -129,20 +106,13 @@ pub(super) fn gitops(found: &Found) -> Check {
     if let Some(defaults) = default_accounts(found) {
         exempt.extend(defaults.split(',').chain([argocd.as_str()]));
     }
-    let is_missing = |user: &&String| !exempt.contains(&user.as_str());
-    let missing: Vec<&str> = users
-        .iter()
-        .filter(is_missing)
-        .map(String::as_str)
-        .collect();
+    let mut missing = users.clone();
+    missing.retain(|user| !exempt.contains(&user.as_str()));
     if missing.is_empty() {
-        return check(
+        let users = users.join(", ");
+        return passed(
             NAME,
-            State::Ok,
-            format!(
-                "allowed to change Git-managed objects: {}",
-                users.join(", ")
-            ),
+            format!("allowed to change Git-managed objects: {users}"),
         );
     }
     // Suggest no command: anyone who can create a ServiceAccount can give it such a name.

@@ -4,41 +4,25 @@ use ichor_api::names;
 use ichor_diagnosis::advice::is_from_git;
 use ichor_text::shell::Command;
 
-use super::{Check, Found, State, check, wrong};
+use super::{Check, Found, State, check, passed, warning};
 use crate::client::resources::{name_of, namespace_of};
 use crate::plan::bases::JoinSecret;
 use crate::view::config::base;
 
 const COPY: &str = "join-secret.backup.yaml";
 
-pub(super) fn checks(
-    found: &Found,
-    JoinSecret {
-        namespace,
-        name,
-        audit,
-    }: &JoinSecret,
-) -> Vec<Check> {
-    let title = format!("join Secret {namespace}/{name}");
-    let audit = match audit {
+pub(super) fn checks(found: &Found, secret: &JoinSecret) -> Vec<Check> {
+    let title = format!("join Secret {}/{}", secret.namespace, secret.name);
+    let audit = match &secret.audit {
         Ok(audit) => audit,
         Err(cause) => {
-            return vec![check(
-                title,
-                State::Warning,
-                format!(
-                    "not compared with the patches: {}",
-                    cause.lines().next().unwrap_or_default()
-                ),
-            )];
+            let cause = cause.lines().next().unwrap_or_default();
+            let message = format!("not compared with the patches: {cause}");
+            return vec![warning(title, message)];
         }
     };
-    let get = found.command(
-        Command::new("kubectl get secret")
-            .arg(name)
-            .namespace(namespace)
-            .words("-o yaml"),
-    );
+    let get = Command::new("kubectl get secret").arg(&secret.name);
+    let get = found.command(get.namespace(&secret.namespace).words("-o yaml"));
     // Cleaning can remove settings that exist nowhere else, such as disk encryption.
     let clean = format!(
         "(umask 077; set -C; {get} >{COPY}) && {} | {}",
@@ -48,20 +32,17 @@ pub(super) fn checks(
     let stale = base::stale(audit, "this Secret").map(|message| (message, clean));
     let warnings = stale.into_iter().chain(base::disks(audit));
     let mut checks: Vec<_> = warnings
-        .map(|(message, command)| Check {
-            state: State::Warning,
-            ..wrong(&title, message, command)
-        })
+        .map(|(message, command)| warning(&title, message).with_commands([command]))
         .collect();
     if checks.is_empty() {
-        checks.push(check(title, State::Ok, "matches the patches"));
+        checks.push(passed(title, "matches the patches"));
     }
     checks
 }
 
 /// A warning for each cluster whose machines could not join again with a new disk.
 pub(super) fn rebuilds(found: &Found) -> impl Iterator<Item = Check> {
-    found.clusters.iter().flatten().flatten().filter_map(|cluster| {
+    found.clusters().filter_map(|cluster| {
         let (name, namespace) = (name_of(&cluster.metadata), namespace_of(&cluster.metadata));
         let (secret, cause) = match &cluster.spec.talos.config_secret_ref {
             Some(secret) => (secret.name.as_str(), found.evidence.unusable_bases.get(&(namespace.to_owned(), name.to_owned()))?.as_str()),

@@ -5,6 +5,7 @@ use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::{Finding, Group, Subject};
 
 use super::{Check, State, check};
+use ichor_diagnosis::findings::damage;
 
 /// The most findings for one cluster.
 const SHOWN: usize = 5;
@@ -25,26 +26,17 @@ pub fn stopped_changes(
     clock: Clock,
 ) -> Vec<Check> {
     let checks = explained.iter().take(SHOWN).map(|(matter, advice)| {
-        let is_damaged = group
-            .machine(&matter.name)
-            .and_then(ichor_diagnosis::findings::damage)
-            .is_some();
+        let is_damaged = group.machine(&matter.name).and_then(damage).is_some();
         let state = if is_damaged && matter.needs_action(group) {
             State::Wrong
         } else {
             State::Warning
         };
         let title = format!("changes of {} in {}", group.name, group.namespace);
-        let result = check(
-            title,
-            state,
-            format!("{}: {}", matter.headline(clock), matter.cause()),
-        );
+        let message = format!("{}: {}", matter.headline(clock), matter.cause());
+        let result = check(title, state, message);
         match advice.clone().first() {
-            Some(first) => Check {
-                commands: Vec::from_iter(first.command),
-                ..result.with_hint(&first.text)
-            },
+            Some(first) => result.with_hint(&first.text).with_commands(first.command),
             None => result,
         }
     });

@@ -11,10 +11,11 @@ use ichor_diagnosis::{ETCD_STALE_AFTER, advice};
 use ichor_rules::roles::{Ability, needed_for};
 use ichor_text::shell::Command;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
-    Check, Found, RELOAD, RESTART, Seen, State, check, election, is_recent, lasts, starting, wrong,
+    Check, Found, RELOAD, RESTART, Seen, State, check, election, is_recent, lasts, passed,
+    starting, warning, wrong,
 };
 use crate::client::resources::{name_of, namespace_of};
 use crate::view::talos_account;
@@ -22,19 +23,18 @@ use crate::view::talos_account;
 /// How long Talos may keep a ServiceAccount's failure after its configuration was patched.
 const TALOS_RESYNC: Duration = Duration::from_secs(10);
 
+const RENEW: &str = "Renew the talosconfig before it expires. A Talos ServiceAccount would renew itself; these commands create a talosconfig that lasts five years";
+
 pub(super) fn namespaces(found: &Found) -> Vec<Check> {
     let of = |(namespace, listed): (&String, &Seen<()>)| {
         let name = format!("namespace {namespace}");
         match listed {
-            Ok(Some(())) => check(name, State::Ok, "the agent has permission to read Secrets"),
-            Ok(None) => wrong(
-                name,
-                "the agent has no permission to read Secrets in this namespace",
-                found.command(
-                    Command::new("kubectl ichor init --only-namespace --apply")
-                        .namespace(namespace),
-                ),
-            ),
+            Ok(Some(())) => passed(name, "the agent has permission to read Secrets"),
+            Ok(None) => {
+                let init = Command::new("kubectl ichor init --only-namespace --apply");
+                let message = "the agent has no permission to read Secrets in this namespace";
+                wrong(name, message, found.command(init.namespace(namespace)))
+            }
             Err(why) => check(name, State::Unknown, why),
         }
     };
@@ -70,26 +70,15 @@ fn is_due(at: &Time, clock: Clock) -> bool {
 
 /// Why the roles of the talosconfig are not enough for the cluster's spec, if they are not.
 fn missing_role(cluster: &TalosCluster) -> Option<&'static str> {
-    let needs = [
-        (
-            !cluster.is_observed(),
-            Ability::Manage,
-            "Manage mode needs the role os:admin",
-        ),
-        (
-            true,
-            Ability::Read,
-            "health reports need the role os:reader",
-        ),
-        (
-            cluster.spec.backup.is_some(),
-            Ability::BackUp,
-            "backups need the role os:etcd:backup",
-        ),
-    ];
-    let mut needs = needs.into_iter();
-    let missing = needs.find(|(applies, ability, _)| *applies && ability.is_denied_in(cluster));
-    missing.map(|(.., message)| message)
+    if !cluster.is_observed() && Ability::Manage.is_denied_in(cluster) {
+        Some("Manage mode needs the role os:admin")
+    } else if Ability::Read.is_denied_in(cluster) {
+        Some("health reports need the role os:reader")
+    } else if cluster.spec.backup.is_some() && Ability::BackUp.is_denied_in(cluster) {
+        Some("backups need the role os:etcd:backup")
+    } else {
+        None
+    }
 }
 
 /// What `roles` allow, and what `Manage` mode would need in addition.
@@ -111,13 +100,11 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
     let refused = find_condition(&status.conditions, READY)
         .filter(|ready| ready.reason == ClusterReason::CredentialsInvalid);
     let secret = &cluster.spec.talos.credentials_secret_ref.name;
-    let mut accounts = found.talos_accounts.iter().flatten().flatten();
-    let is_own = |account: &&Value| {
+    let account = super::items(&found.talos_accounts).iter().find(|account| {
         let metadata = &account["metadata"];
         metadata["namespace"] == namespace && metadata["name"] == secret.as_str()
-    };
-    let account = accounts.find(is_own);
-    let machines = found.machines.iter().flatten().flatten().filter(|machine| {
+    });
+    let machines = found.machines().filter(|machine| {
         namespace_of(&machine.metadata) == namespace
             && machine.spec.cluster_ref.name == name
             && machine.is_control_plane()
@@ -170,15 +157,10 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
         }
     };
     if state == State::Wrong {
-        let written = found
-            .evidence
-            .secrets
-            .get(&(namespace.to_owned(), secret.clone()));
-        if is_recent(written, RELOAD, clock) {
-            return starting(
-                title,
-                format!("Secret {secret} was just written, and the agent has not accepted it yet"),
-            );
+        let key = (namespace.to_owned(), secret.clone());
+        if is_recent(found.evidence.secrets.get(&key), RELOAD, clock) {
+            let cause = "was just written, and the agent has not accepted it yet";
+            return starting(title, format!("Secret {secret} {cause}"));
         }
         let commands = if account.is_none() || missing.is_some() {
             request_roles(renewed)
@@ -203,18 +185,15 @@ fn talosconfig(found: &Found, cluster: &TalosCluster, clock: Clock) -> Check {
                 None => wrong(title, told, found.kubectl(RESTART)),
             }
         }
-        _ if state == State::Warning => Check {
-            commands: request_roles(renewed),
-            ..check(title, state, message).with_hint("Renew the talosconfig before it expires. A Talos ServiceAccount would renew itself; these commands create a talosconfig that lasts five years")
-        },
+        _ if state == State::Warning => warning(title, message)
+            .with_commands(request_roles(renewed))
+            .with_hint(RENEW),
         _ if roles.is_empty() => check(title, state, message),
-        _ => Check {
-            commands: if Ability::Manage.is_granted_by(roles) {
-                Vec::new()
-            } else {
-                request_roles(Mode::Manage)
-            },
-            ..check(title, state, message).with_hint(&abilities(roles))
-        },
+        _ if Ability::Manage.is_granted_by(roles) => {
+            check(title, state, message).with_hint(&abilities(roles))
+        }
+        _ => check(title, state, message)
+            .with_hint(&abilities(roles))
+            .with_commands(request_roles(Mode::Manage)),
     }
 }

@@ -10,8 +10,8 @@ use ichor_rules::owners::host;
 use ichor_text::printable;
 use ichor_text::shell::Command;
 
-use super::{Check, Found, State, check, wrong};
-use crate::client::resources::{name_of, namespace_of};
+use super::{Check, Found, State, check, title_of, wrong};
+use crate::client::resources::namespace_of;
 use crate::view::backup::size;
 
 const RAISED: &str = "etcd has raised NOSPACE and rejects writes";
@@ -32,10 +32,16 @@ enum NoSpace {
 }
 
 pub(super) fn checks(found: &Found, clock: Clock) -> Vec<Check> {
-    let clusters = found.clusters.iter().flatten().flatten();
-    clusters
-        .filter_map(|cluster| Etcd::of(found, cluster)?.check(clock))
-        .collect()
+    let checks = found.clusters().filter_map(|cluster| {
+        let status = cluster.status.as_ref()?.etcd.as_ref()?;
+        let etcd = Etcd {
+            found,
+            cluster,
+            status,
+        };
+        etcd.check(clock)
+    });
+    checks.collect()
 }
 
 struct Etcd<'a> {
@@ -45,22 +51,12 @@ struct Etcd<'a> {
 }
 
 impl<'a> Etcd<'a> {
-    fn of(found: &'a Found, cluster: &'a TalosCluster) -> Option<Self> {
-        let status = cluster.status.as_ref()?.etcd.as_ref()?;
-        Some(Self {
-            found,
-            cluster,
-            status,
-        })
-    }
-
     /// `None` until the agent has reported a size or an alarm.
     fn check(&self, clock: Clock) -> Option<Check> {
         let (status, metadata) = (self.status, &self.cluster.metadata);
-        let (name, namespace) = (name_of(metadata), namespace_of(metadata));
-        let title = format!("etcd of {name} in {namespace}");
+        let title = title_of("etcd of", metadata);
+        let why = Command::new("kubectl ichor why").namespace(namespace_of(metadata));
         if status.leader.is_none() && !status.alarms.is_empty() {
-            let why = Command::new("kubectl ichor why").namespace(namespace);
             let message =
                 "etcd reports no leader, so its last alarms may be outdated. For the steps:";
             return Some(wrong(title, message, self.found.command(why)));
@@ -68,7 +64,6 @@ impl<'a> Etcd<'a> {
         // Disarming clears every alarm, so no other alarm may be active.
         if let Some(other) = status.alarms.iter().find(|a| a.alarm != AlarmKind::NoSpace) {
             let message = format!("etcd has raised the alarm {}. For the steps:", other.alarm);
-            let why = Command::new("kubectl ichor why").namespace(namespace);
             return Some(wrong(title, message, self.found.command(why)));
         }
         let databases = || status.members.iter().filter_map(|m| Some((m, m.database?)));
@@ -130,8 +125,11 @@ impl<'a> Etcd<'a> {
         } else if self.status.voters < 3 {
             result = result.with_hint("The Kubernetes API pauses during a defragmentation");
         }
-        Check { commands: vec![self.defrag()],
-..result.with_hint("To free space at every reboot, apply deploy/examples/patches/etcd-defrag.yaml").with_hint("To defragment one member at a time now, and end any NOSPACE alarm, run this with your talosconfig:") }
+        let result = result.with_hint(
+            "To free space at every reboot, apply deploy/examples/patches/etcd-defrag.yaml",
+        );
+        let now = "To defragment one member at a time now, and end any NOSPACE alarm, run this with your talosconfig:";
+        result.with_hint(now).with_commands([self.defrag()])
     }
 
     fn raise_quota(&self, result: Check, fullest: EtcdDatabase, alarm: NoSpace) -> Check {
@@ -163,21 +161,14 @@ impl<'a> Etcd<'a> {
                 "Raise the quota with the command below, and in any patch that sets it. Then reboot one control plane at a time, the leader last, and wait for its member before the next. A rebooted machine takes no virtual IP while the alarm is active, so use the machines' own addresses. Finally, end the alarm with \"{}\"",
                 self.defrag()
             );
-            return Check {
-                commands: stage.collect(),
-                ..result.with_hint(&hint)
-            };
+            return result.with_hint(&hint).with_commands(stage);
         }
         let (place, metrics) = if self.cluster.is_local() {
             ("", self.found.kubectl("get --raw /metrics"))
         } else {
             (", run in that cluster", "kubectl get --raw /metrics".into())
         };
-        let mut machines = self
-            .status
-            .members
-            .iter()
-            .filter_map(|member| self.machine(member));
+        let mut machines = self.status.members.iter().filter_map(|m| self.machine(m));
         let has_document =
             machines.any(|m| m.installer_facts().is_some_and(|f| f.has_etcd_document));
         let setting = if has_document {
@@ -196,10 +187,8 @@ impl<'a> Etcd<'a> {
             Quota::ARGUMENT
         );
         let count = "grep -E '^apiserver_(resource|storage)_objects' | sort -g -k 2 | tail";
-        Check {
-            commands: vec![format!("{metrics} | {count}")],
-            ..result.with_hint(&hint)
-        }
+        let list = format!("{metrics} | {count}");
+        result.with_hint(&hint).with_commands([list])
     }
 
     fn defrag(&self) -> String {
@@ -213,8 +202,7 @@ impl<'a> Etcd<'a> {
     }
 
     fn machine(&self, member: &EtcdMemberStatus) -> Option<&'a TalosMachine> {
-        let mut machines = self.found.machines.iter().flatten().flatten();
-        machines.find(|machine| {
+        self.found.machines().find(|machine| {
             machine.metadata.namespace == self.cluster.metadata.namespace
                 && machine.metadata.name == member.machine
         })

@@ -5,13 +5,11 @@ use ichor_api::rollout::HealthCheck;
 use ichor_diagnosis::age::Clock;
 use ichor_text::shell::Command;
 
-use super::{Check, Found, State, check, wrong};
-use crate::client::resources::{name_of, namespace_of};
+use super::{Check, Found, State, check, passed, title_of, wrong};
 
 /// Whether the agent may list the objects of a health check.
 #[derive(Debug)]
 pub enum Access {
-    /// It may.
     Allowed(Matches),
     /// The check selects Secrets, which admission refuses.
     Secret,
@@ -26,9 +24,7 @@ pub enum Access {
 /// Whether a health check selects any object.
 #[derive(Debug)]
 pub enum Matches {
-    /// It selects at least one.
     Found,
-    /// It selects none.
     Empty,
     /// It selects none, because its namespace does not exist.
     NoNamespace,
@@ -100,10 +96,8 @@ pub(super) fn report(found: &Found, health: &HealthCheck, access: &Access) -> Ch
             let message = format!(
                 "rollouts are blocked, because the agent cannot list {resource}. To allow that in all namespaces:"
             );
-            Check {
-                commands: vec![found.command(create), found.command(label)],
-                ..check(name, State::Wrong, message)
-            }
+            check(name, State::Wrong, message)
+                .with_commands([create, label].map(|c| found.command(c)))
         }
     }
 }
@@ -111,24 +105,17 @@ pub(super) fn report(found: &Found, health: &HealthCheck, access: &Access) -> Ch
 /// The results that the agent has stored.
 pub(super) fn results(found: &Found, clock: Clock) -> Vec<Check> {
     let mut checks = Vec::new();
-    for cluster in found.clusters.iter().flatten().flatten() {
-        let Some(at) = cluster
-            .health_check_status()
-            .and_then(|s| s.checked_at.as_ref())
-        else {
+    for cluster in found.clusters() {
+        let status = cluster.health_check_status();
+        let Some(at) = status.and_then(|status| status.checked_at.as_ref()) else {
             continue;
         };
-        let name = format!(
-            "health checks of {} in {}",
-            name_of(&cluster.metadata),
-            namespace_of(&cluster.metadata)
+        let (name, ago) = (
+            title_of("health checks of", &cluster.metadata),
+            clock.ago(at),
         );
         if cluster.failed_health_checks().is_empty() {
-            checks.push(check(
-                &name,
-                State::Ok,
-                format!("all passed {}", clock.ago(at)),
-            ));
+            checks.push(passed(&name, format!("all passed {ago}")));
         }
         for failure in cluster.failed_health_checks() {
             let state = if failure.needs_correction {
@@ -136,15 +123,8 @@ pub(super) fn results(found: &Found, clock: Clock) -> Vec<Check> {
             } else {
                 State::Warning
             };
-            checks.push(check(
-                &name,
-                state,
-                format!(
-                    "as of {}, rollouts wait for {}",
-                    clock.ago(at),
-                    failure.message
-                ),
-            ));
+            let message = format!("as of {ago}, rollouts wait for {}", failure.message);
+            checks.push(check(&name, state, message));
         }
     }
     checks

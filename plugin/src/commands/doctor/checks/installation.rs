@@ -6,7 +6,9 @@ use ichor_text::printable;
 use serde_json::Value;
 
 use super::installer::{image, reinstall, version};
-use super::{Check, Found, INSTALL, OWN, State, check, election, is_recent, pods, starting, wrong};
+use super::{
+    Check, Found, INSTALL, OWN, State, check, election, is_recent, passed, pods, starting, wrong,
+};
 
 /// Returns this release's CRDs and roles, which may be outdated in a cluster.
 pub fn shipped() -> Vec<Value> {
@@ -61,11 +63,8 @@ pub(super) fn agent(found: &Found, clock: Clock) -> Check {
     let told = format!("{image}, {ready}/{wanted} pods ready");
     if wanted == 0 {
         let scale = "scale -n ichor-system deployment/ichor-agent --replicas=2";
-        return wrong(
-            NAME,
-            "the Deployment is scaled to 0 replicas",
-            found.kubectl(scale),
-        );
+        let message = "the Deployment is scaled to 0 replicas";
+        return wrong(NAME, message, found.kubectl(scale));
     }
     if ready < wanted {
         if let Some(pod) = pods::diagnose(found, NAME, names::AGENT_APP, clock) {
@@ -81,11 +80,8 @@ pub(super) fn agent(found: &Found, clock: Clock) -> Check {
         {
             return starting(NAME, told);
         }
-        return wrong(
-            NAME,
-            told,
-            found.kubectl("describe -n ichor-system deployment/ichor-agent"),
-        );
+        let describe = "describe -n ichor-system deployment/ichor-agent";
+        return wrong(NAME, told, found.kubectl(describe));
     }
     if let Some(leaderless) = election::check(found, NAME, &told, clock) {
         return leaderless;
@@ -95,7 +91,7 @@ pub(super) fn agent(found: &Found, clock: Clock) -> Check {
         let told = format!("version mismatch: the agent runs {image}, but the plugin is {OWN}");
         return reinstall(found, NAME, &told);
     }
-    check(NAME, State::Ok, told)
+    passed(NAME, told)
 }
 
 pub(super) fn in_step(found: &Found) -> Check {
@@ -109,11 +105,7 @@ pub(super) fn in_step(found: &Found) -> Check {
         }
     }
     if others.is_empty() {
-        return check(
-            NAME,
-            State::Ok,
-            "the CRDs and ClusterRoles match the plugin's version",
-        );
+        return passed(NAME, "the CRDs and ClusterRoles match the plugin's version");
     }
     let told = format!("missing or from a different release: {}", others.join(", "));
     reinstall(found, NAME, &told)

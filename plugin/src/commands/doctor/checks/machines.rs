@@ -6,18 +6,14 @@ use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::{advice, reachability};
 use ichor_rules::availability::is_off;
 
-use super::{Check, Found, RELOAD, State, check, is_recent, starting, wrong};
+use super::{Check, Found, RELOAD, State, check, is_recent, passed, starting, wrong};
 use crate::client::resources::{name_of, namespace_of};
 use crate::ui::error::ichor;
 
 /// Whether the machine's cluster became Ready so recently that the machine's status may be older.
 fn has_new_credentials(found: &Found, machine: &TalosMachine, clock: Clock) -> bool {
-    found.clusters.iter().flatten().flatten().any(|cluster| {
-        let ready = cluster.condition(READY);
-        cluster.metadata.namespace == machine.metadata.namespace
-            && name_of(&cluster.metadata) == machine.spec.cluster_ref.name
-            && is_recent(ready.map(|c| &c.last_transition_time), RELOAD, clock)
-    })
+    let ready = found.cluster_of(machine).and_then(|c| c.condition(READY));
+    is_recent(ready.map(|c| &c.last_transition_time), RELOAD, clock)
 }
 
 pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
@@ -30,19 +26,11 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
         .filter(|m| m.spec.approved && !m.is_being_deleted())
         .collect();
     if machines.is_empty() {
-        return vec![wrong(
-            NAME,
-            "no approved TalosMachines found",
-            found.kubectl("ichor init --apply"),
-        )];
+        let init = found.kubectl("ichor init --apply");
+        return vec![wrong(NAME, "no approved TalosMachines found", init)];
     }
     let mut checks = Vec::new();
     let mut unasked = false;
-    let clusters = found.clusters.iter().flatten().flatten();
-    let accepted: Vec<_> = clusters
-        .filter(|cluster| advice::is_ready(cluster))
-        .map(|cluster| (namespace_of(&cluster.metadata), name_of(&cluster.metadata)))
-        .collect();
     for machine in &machines {
         let (namespace, name) = (namespace_of(&machine.metadata), name_of(&machine.metadata));
         let title = format!("machine {name} in {namespace}");
@@ -51,11 +39,8 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
             continue;
         };
         if is_off(machine) {
-            checks.push(check(
-                title,
-                State::Ok,
-                "powered off, as its annotation may-be-off allows",
-            ));
+            let message = "powered off, as its annotation may-be-off allows";
+            checks.push(passed(title, message));
             continue;
         }
         let pods = machine
@@ -65,7 +50,7 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
         let reason = MachineReadyReason::of(ready.reason);
         if ready.status == ConditionStatus::True
             || (reason == Some(MachineReadyReason::CredentialsInvalid)
-                && !accepted.contains(&(namespace, &machine.spec.cluster_ref.name)))
+                && !found.cluster_of(machine).is_some_and(advice::is_ready))
         {
             // A separate check covers the talosconfig.
             unasked |= ready.status != ConditionStatus::True;
@@ -82,19 +67,15 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
             wrong(title, &ready.message, advice.command.unwrap_or_default()).with_hint(&advice.text)
         } else if reachability::is_cut_off(machine) {
             let mut rule = reachability::firewall_rule(&found.evidence.pod_subnets);
-            if reachability::are_most_cut_off(found.machines.iter().flatten().flatten()) {
+            if reachability::are_most_cut_off(found.machines()) {
                 rule = format!("{}. {rule}", reachability::AGENT_IS_CUT_OFF);
             }
             let told = format!(
                 "its Node is Ready, but the agent cannot reach its Talos API: {}",
                 ready.message
             );
-            wrong(
-                title,
-                told,
-                advice::talosctl(&machine.spec.address, "edit machineconfig").into(),
-            )
-            .with_hint(&rule)
+            let edit = advice::talosctl(&machine.spec.address, "edit machineconfig");
+            wrong(title, told, edit.into()).with_hint(&rule)
         } else if reason == Some(MachineReadyReason::NodeUnreachable) {
             let told = format!(
                 "{}. If the command below works, allow traffic from the agent's pods to the machine",
@@ -103,10 +84,7 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
             let command = advice::talosctl(&machine.spec.address, "version").into();
             wrong(title, told, command)
         } else {
-            let command = found.command(
-                ichor("why", name)
-                    .namespace(namespace),
-            );
+            let command = found.command(ichor("why", name).namespace(namespace));
             wrong(title, &ready.message, command)
         });
     }
@@ -115,7 +93,7 @@ pub(super) fn machines(found: &Found, clock: Clock) -> Vec<Check> {
         .any(|m| ichor_diagnosis::findings::damage(m).is_some());
     if checks.is_empty() && !unasked && !is_damaged {
         let told = "all reachable and healthy";
-        checks.push(check(NAME, State::Ok, told));
+        checks.push(passed(NAME, told));
     }
     checks
 }

@@ -47,14 +47,9 @@ pub(super) fn diagnose(found: &Found, title: &str, app: &str, clock: Clock) -> O
 fn diagnose_pod(found: &Found, title: &str, pod: &Pod, clock: Clock) -> Check {
     let name = name_of(&pod.metadata);
     if let Some(node) = unready_node(found, pod) {
-        let mut addresses = node
-            .status
-            .iter()
-            .flat_map(|s| s.addresses.iter().flatten());
+        let address = crate::actions::declare::internal_address(node);
         let node = name_of(&node.metadata);
-        let address = addresses
-            .find(|a| a.type_ == "InternalIP")
-            .map_or(node, |a| &a.address);
+        let address = address.unwrap_or(node);
         let message = format!("pod {name} is on Node {node}, which is not Ready");
         return wrong(title, message, talosctl(address, "logs kubelet").into())
             .with_hint(EDIT_THE_PATCH);
@@ -76,21 +71,14 @@ fn diagnose_pod(found: &Found, title: &str, pod: &Pod, clock: Clock) -> Check {
         None if running.is_some() => ("its readiness probe fails", "logs"),
         None => ("not running", "describe pod"),
     };
-    let command = found.command(
-        Command::new("kubectl")
-            .words(verb)
-            .words("-n ichor-system")
-            .arg(name),
-    );
+    let command = Command::new("kubectl").words(verb);
+    let command = found.command(command.words("-n ichor-system").arg(name));
     wrong(title, format!("pod {name} is not ready ({state})"), command)
 }
 
 fn unready_node<'f>(found: &'f Found, pod: &Pod) -> Option<&'f Node> {
     let name = pod.spec.as_ref()?.node_name.as_deref()?;
-    let node = found
-        .evidence
-        .nodes
-        .iter()
-        .find(|node| name_of(&node.metadata) == name)?;
+    let mut nodes = found.evidence.nodes.iter();
+    let node = nodes.find(|node| name_of(&node.metadata) == name)?;
     (node_condition(node, "Ready")?.status != "True").then_some(node)
 }

@@ -8,11 +8,7 @@ use crate::ui::format::Format;
 
 pub(super) fn holds(found: &Found, clock: Clock) -> Vec<Check> {
     let format = Format::plain(clock, found.given.clone());
-    let groups = ichor_diagnosis::group(
-        found.clusters.iter().flatten().flatten(),
-        found.machines.iter().flatten().flatten(),
-        None,
-    );
+    let groups = ichor_diagnosis::group(found.clusters(), found.machines(), None);
     let checks = groups.iter().filter_map(|group| {
         let (kind, hold) = match findings::restore_hold(group) {
             Some(hold) => ("restore", hold),

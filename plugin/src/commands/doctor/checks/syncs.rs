@@ -1,6 +1,6 @@
 //! Warns about a sync that was paused for an override.
 
-use super::{Check, State, check};
+use super::{Check, warning};
 
 /// A paused Argo CD or Flux object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,14 +13,11 @@ pub struct PausedSync {
     pub resume: Vec<String>,
 }
 
-pub(super) fn warning(sync: &PausedSync) -> Check {
+pub(super) fn paused(sync: &PausedSync) -> Check {
     let message = if sync.awaits_merge {
         "paused, and Git may not have an override yet. After the merge, resume the sync:"
     } else {
         "still paused, although no override waits for a merge. To resume the sync:"
     };
-    Check {
-        commands: sync.resume.clone(),
-        ..check(&sync.owner, State::Warning, message)
-    }
+    warning(&sync.owner, message).with_commands(sync.resume.clone())
 }

@@ -2,12 +2,11 @@
 
 use ichor_text::abridged;
 
-use super::{Check, Found, State, wrong};
+use super::{Check, Found, State, check};
 
 pub(super) fn conflict(found: &Found) -> Option<Check> {
     let objects = &found.evidence.tuppr;
-    let clusters = found.clusters.iter().flatten().flatten();
-    let local: Vec<_> = clusters.filter(|cluster| cluster.is_local()).collect();
+    let local: Vec<_> = found.clusters().filter(|c| c.is_local()).collect();
     if local.is_empty() || objects.is_empty() {
         return None;
     }
@@ -24,8 +23,5 @@ pub(super) fn conflict(found: &Found) -> Option<Check> {
     let list = found.kubectl(
         "get talosupgrades.tuppr.home-operations.com,kubernetesupgrades.tuppr.home-operations.com",
     );
-    Some(Check {
-        state,
-        ..wrong("tuppr", message, list)
-    })
+    Some(check("tuppr", state, message).with_commands([list]))
 }
