@@ -122,11 +122,17 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
         return Ok(exit::DONE);
     }
     if let Command::Workstation(task) = cli.command {
-        let error = commands::workstation::run(task, &cli.connection, &cli.unparsed, env);
-        return Err(error);
+        return Err(commands::workstation::run(
+            task,
+            &cli.connection,
+            &cli.unparsed,
+            env,
+        ));
     }
-    let namespace = cli.connection.namespace.as_deref();
-    if let Some(result) = cli.command.run_offline(namespace, env, io) {
+    if let Some(result) = cli
+        .command
+        .run_offline(cli.connection.namespace.as_deref(), env, io)
+    {
         return result;
     }
     // One thread is enough, because commands mostly wait for responses.
@@ -177,11 +183,11 @@ pub async fn dispatch(
     session.interactive = io.is_interactive();
     session.report_to(io);
     let outcome = cli.command.run(&session, io).await;
+    if let Err(error) = &outcome {
+        output::blocked(io, error);
+    }
     let outcome = match outcome {
-        Err(error) => {
-            output::blocked(io, &error);
-            Err(access::explained(&session, error).await)
-        }
+        Err(error) => Err(access::explained(&session, error).await),
         done => done,
     };
     io.print_notes();

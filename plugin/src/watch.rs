@@ -189,8 +189,10 @@ impl<'a> Watch<'a> {
         drop(listening);
         if let Some(topic) = last.topic {
             let explanation = topic.explain(session, &session.format(io)).await;
-            let shown = last.lines.unwrap_or_default();
-            io.out_lines(without_causes_in(&shown, &explanation));
+            io.out_lines(without_causes_in(
+                &last.lines.unwrap_or_default(),
+                &explanation,
+            ));
         }
         Ok(last.code.unwrap_or(exit::DONE))
     }

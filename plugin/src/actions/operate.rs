@@ -118,12 +118,16 @@ pub async fn run(
     if session.watch {
         return follow(session, &mut operation, advice, io).await;
     }
-    let group = ichor_diagnosis::Group {
-        operations: vec![&operation],
-        ..Default::default()
-    };
-    let (mut display, format) = (Display::default(), session.format(io));
-    io.out_lines(lines(&mut display, &operation, &group, advice, &format));
+    io.out_lines(lines(
+        &mut Display::default(),
+        &operation,
+        &ichor_diagnosis::Group {
+            operations: vec![&operation],
+            ..Default::default()
+        },
+        advice,
+        &session.format(io),
+    ));
     let name = name_of(&operation.metadata);
     match operation.phase() {
         OperationPhase::Failed | OperationPhase::Canceled => return Ok(exit::ERROR),

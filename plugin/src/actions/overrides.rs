@@ -116,7 +116,11 @@ impl Row {
     }
 
     pub fn pause_commands(&self, session: &Session) -> Vec<String> {
-        let running = self.switches.iter().rev().filter(|s| !s.is_paused);
+        let running = self
+            .switches
+            .iter()
+            .rev()
+            .filter(|switch| !switch.is_paused);
         running
             .map(|switch| format!("{}{}", switch.pause, session.given.flags()))
             .collect()
@@ -143,7 +147,11 @@ impl Row {
 
 /// One row for each record of `cluster`, in the same order. A failed read leaves its columns unknown.
 pub async fn read(session: &Session, cluster: &TalosCluster) -> Vec<Row> {
-    let Some(status) = cluster.status.as_ref().filter(|s| !s.overrides.is_empty()) else {
+    let Some(status) = cluster
+        .status
+        .as_ref()
+        .filter(|status| !status.overrides.is_empty())
+    else {
         return Vec::new();
     };
     let (reader, namespace) = (session.reader(), namespace_of(&cluster.metadata));
@@ -212,8 +220,11 @@ pub async fn add_pull_requests(
     cluster: &TalosCluster,
     rows: &mut [Row],
 ) -> Result<(), Error> {
-    let gitops = cluster.spec.gitops.as_ref();
-    let gitops = gitops.filter(|gitops| !gitops.repository.trim().is_empty());
+    let gitops = cluster
+        .spec
+        .gitops
+        .as_ref()
+        .filter(|gitops| !gitops.repository.trim().is_empty());
     let Some(gitops) = gitops.filter(|_| rows.iter().any(|row| row.git == UNKNOWN)) else {
         return Ok(());
     };
@@ -225,9 +236,12 @@ pub async fn add_pull_requests(
             what: format!("no API token is available for {}.", shown(repository)),
             next: "Set GITHUB_TOKEN, GITLAB_TOKEN or GITEA_TOKEN.".to_owned(),
         })?;
-    let records = cluster.status.as_ref().map_or(&[][..], |s| &s.overrides);
-    let pairs = rows.iter_mut().zip(records);
-    for (row, record) in pairs.filter(|(row, _)| row.git == UNKNOWN) {
+    let records = cluster.status.iter().flat_map(|status| &status.overrides);
+    for (row, record) in rows
+        .iter_mut()
+        .zip(records)
+        .filter(|(row, _)| row.git == UNKNOWN)
+    {
         let object = Object {
             group: names::GROUP.to_owned(),
             kind: record.kind.clone(),
@@ -240,16 +254,23 @@ pub async fn add_pull_requests(
         row.pull_request = found.map(|request| request.url);
     }
     // Git already has the values of an override that undoes an unmerged one.
+    let records = cluster
+        .status
+        .as_ref()
+        .map_or(&[][..], |status| &status.overrides);
     for (index, record) in records.iter().enumerate() {
-        if let Some(previous) = records[..index].iter().rposition(|r| r.uid == record.uid)
+        if let Some(previous) = records[..index]
+            .iter()
+            .rposition(|other| other.uid == record.uid)
             && rows[index].git == "none"
             && matches!(rows[previous].git, "open" | "closed")
             && !record.digests.is_empty()
-            && let earlier = &records[previous].digests
-            && record
-                .digests
-                .iter()
-                .all(|new| earlier.iter().any(|old| old.before == new.after))
+            && record.digests.iter().all(|new| {
+                records[previous]
+                    .digests
+                    .iter()
+                    .any(|old| old.before == new.after)
+            })
         {
             rows[index].needs_git = false;
         }

@@ -69,9 +69,13 @@ pub(crate) fn check(
         Err(error) => patch.refusals.push(error.to_string()),
     }
     for name in spec.target.machines.iter().flatten() {
-        if reached.iter().all(|m| name_of(&m.metadata) != name) {
-            let warning = format!("the cluster has no TalosMachine {name}");
-            patch.warnings.push(warning);
+        if !reached
+            .iter()
+            .any(|machine| name_of(&machine.metadata) == name)
+        {
+            patch
+                .warnings
+                .push(format!("the cluster has no TalosMachine {name}"));
         }
     }
     let unknown = ichor_rules::mode::unknown_effect(cluster);
@@ -427,10 +431,15 @@ fn add_conflicts(
             patch.refusals.push(text);
         }
     }
-    let earlier = prediction.if_generated_earlier.iter();
-    let now = prediction.if_generated_now.iter();
-    let earlier = earlier.map(|c| (&c.document, &c.other));
-    for (set, generated) in earlier.chain(now.map(|c| (&c.other, &c.document))) {
+    let earlier = prediction
+        .if_generated_earlier
+        .iter()
+        .map(|c| (&c.document, &c.other));
+    let now = prediction
+        .if_generated_now
+        .iter()
+        .map(|c| (&c.other, &c.document));
+    for (set, generated) in earlier.chain(now) {
         // Talos has accepted this form on the machine before.
         let is_accepted = on_record(machine)
             .iter()

@@ -276,9 +276,13 @@ impl<'a> Remove<'a> {
     async fn begin(&mut self, machine: TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
         self.plan(&machine, io).await?;
         if self.session.dry_run == DryRun::Client {
-            let action = Action::DeleteMachine.audit(false);
-            self.report(&machine, &action, "would be removed", io)
-                .await?;
+            self.report(
+                &machine,
+                &Action::DeleteMachine.audit(false),
+                "would be removed",
+                io,
+            )
+            .await?;
             return Ok(exit::DONE);
         }
         Box::pin(self.decided(machine, self.gated(), false, io)).await
@@ -304,9 +308,13 @@ impl<'a> Remove<'a> {
         if answers.is_empty() && !keeps_data && self.accepted.is_empty() {
             let is_text = io.is_text();
             if !is_text {
-                let action = Action::DeleteMachine.audit(false);
-                self.report(&machine, &action, "is already being removed", io)
-                    .await?;
+                self.report(
+                    &machine,
+                    &Action::DeleteMachine.audit(false),
+                    "is already being removed",
+                    io,
+                )
+                .await?;
             }
             if self.args.watch || !is_text {
                 return self.follow(&machine, io).await;
@@ -318,12 +326,22 @@ impl<'a> Remove<'a> {
         }
         self.plan(&machine, io).await?;
 
-        let name = &self.name;
-        let warning = format!("The removal of {name} will resume, and the machine will be WIPED.");
-        self.confirm(io, &warning, name)?;
-        let consents =
-            |m: &TalosMachine| Ok([consents_for(m), Vec::from_iter(self.data_loss(m))].concat());
-        let machine = self.annotate(machine, &consents).await?;
+        self.confirm(
+            io,
+            &format!(
+                "The removal of {} will resume, and the machine will be WIPED.",
+                self.name
+            ),
+            &self.name,
+        )?;
+        let machine = self
+            .annotate(machine, &|m| {
+                Ok(consents_for(m)
+                    .into_iter()
+                    .chain(self.data_loss(m))
+                    .collect())
+            })
+            .await?;
         self.report(&machine, RESUME, "removal resumed", io).await?;
         self.follow(&machine, io).await
     }

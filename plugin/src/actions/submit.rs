@@ -79,8 +79,13 @@ impl Submission<'_> {
 
     /// Reports on the operation that [`Self::existing`] found.
     pub async fn attach(&self, operation: TalosOperation, io: &mut Io<'_>) -> Result<u8, Error> {
-        let result = "already exists; no changes were made";
-        Box::pin(report(self.session, operation, result, io)).await
+        Box::pin(report(
+            self.session,
+            operation,
+            "already exists; no changes were made",
+            io,
+        ))
+        .await
     }
 
     /// The object to create.

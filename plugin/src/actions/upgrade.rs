@@ -29,16 +29,19 @@ pub async fn submit(
         } else {
             "installers"
         };
-        let lines = preview.lines(false);
         if session.is_dry() {
-            io.out_lines(&lines);
+            io.out_lines(preview.lines(false));
         } else {
-            io.note(&lines.join("\n"));
+            io.note(&preview.lines(false).join("\n"));
         }
         if preview.is_blocked() && !queue {
             io.note(&format!("\nNothing was changed. To set the {what} anyway, so that the upgrade starts once it is possible, add --queue."));
             let reasons: BTreeSet<_> = preview.plan.blockers.iter().map(|b| b.reason).collect();
-            let blocked = Error::blocked(false, Vec::from_iter(reasons), lines.join("\n"));
+            let blocked = Error::blocked(
+                false,
+                reasons.into_iter().collect(),
+                preview.lines(false).join("\n"),
+            );
             output::blocked(io, &blocked);
             return Ok(exit::WAIT);
         }

@@ -179,9 +179,12 @@ impl<'a> Call<'a> {
             Self::Upgrade(targets) | Self::Extensions(targets) => targets.fields.to_vec(),
             Self::SetPaused(paused) => vec![Change::new(&["spec", "rollout", "paused"], paused)],
         };
-        if let Some(joining) = self.joining() {
-            changes.push(Change::new(&["spec", "join"], joining.fingerprint));
-            let member = joining.member;
+        if let Some(Joining {
+            fingerprint,
+            member,
+        }) = self.joining()
+        {
+            changes.push(Change::new(&["spec", "join"], fingerprint));
             changes.extend(member.map(|id| Change::new(&["spec", "replaceMember"], id)));
         }
         let is_live = changes.iter().all(|change| change.is_made(object));

@@ -66,8 +66,15 @@ fn matching<T: Into<CompletionCandidate>>(
     all: impl IntoIterator<Item = T>,
 ) -> Vec<CompletionCandidate> {
     let current = current.to_string_lossy();
-    let is_match = |c: &CompletionCandidate| c.get_value().to_string_lossy().starts_with(&*current);
-    all.into_iter().map(Into::into).filter(is_match).collect()
+    all.into_iter()
+        .map(Into::into)
+        .filter(|candidate: &CompletionCandidate| {
+            candidate
+                .get_value()
+                .to_string_lossy()
+                .starts_with(current.as_ref())
+        })
+        .collect()
 }
 
 /// The objects of one type in the namespace.
@@ -197,7 +204,10 @@ fn rollouts(current: &OsStr) -> Vec<CompletionCandidate> {
     let rollouts = operations
         .iter()
         .filter(|o| resources::is_active_rollout(o));
-    matching(current, rollouts.map(|o| name_of(&o.metadata)))
+    matching(
+        current,
+        rollouts.map(|o| CompletionCandidate::new(name_of(&o.metadata))),
+    )
 }
 
 /// Names of the namespaces.

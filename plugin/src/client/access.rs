@@ -96,7 +96,7 @@ pub async fn require(
 }
 
 /// Whether the caller passes `review`. Only an explicit allow counts.
-/// Fails if the review fails. The permission is then unknown, and nothing is written.
+/// After an error, the permission is unknown, and nothing is written.
 pub async fn may(session: &Session, review: &AccessReview) -> Result<bool, Error> {
     let question = SelfSubjectAccessReview {
         spec: SelfSubjectAccessReviewSpec {

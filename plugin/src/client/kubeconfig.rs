@@ -83,9 +83,13 @@ fn load(flags: &ConnectionFlags, env: &Env) -> Result<Kubeconfig, Error> {
         found = true;
     }
     if !found && flags.server.is_none() {
-        let looked: Vec<_> = files.iter().map(|f| f.display().to_string()).collect();
+        let looked = files
+            .iter()
+            .map(|f| f.display().to_string())
+            .collect::<Vec<_>>()
+            .join(", ");
         return Err(bad(
-            format!("no kubeconfig found (searched: {})", looked.join(", ")),
+            format!("no kubeconfig found (searched: {looked})"),
             "Set --kubeconfig or KUBECONFIG. The plugin does not use in-cluster credentials.",
         ));
     }
@@ -121,18 +125,18 @@ fn cluster(
     context: &Context,
 ) -> Result<Cluster, Error> {
     let name = flags.cluster.as_ref().unwrap_or(&context.cluster);
-    let found = kubeconfig.clusters.iter().find(|c| &c.name == name);
-    let mut cluster = match found.and_then(|c| c.cluster.clone()) {
-        Some(cluster) => cluster,
-        None if flags.server.is_some() => Cluster::default(),
-        None => {
-            let what = format!("cluster {name:?} does not exist in the kubeconfig");
-            return Err(bad(
-                what,
+    let mut cluster = kubeconfig
+        .clusters
+        .iter()
+        .find(|c| &c.name == name)
+        .and_then(|c| c.cluster.clone())
+        .or_else(|| flags.server.as_ref().map(|_| Cluster::default()))
+        .ok_or_else(|| {
+            bad(
+                format!("cluster {name:?} does not exist in the kubeconfig"),
                 "Select another cluster with --context or --cluster.",
-            ));
-        }
-    };
+            )
+        })?;
     if let Some(server) = &flags.server {
         cluster.server = Some(server.clone());
     }
@@ -157,17 +161,28 @@ fn user(
     context: &Context,
 ) -> Result<AuthInfo, Error> {
     let name = flags.user.as_ref().or(context.user.as_ref());
-    let found = kubeconfig.auth_infos.iter().find(|u| Some(&u.name) == name);
-    let mut user = match (found.and_then(|u| u.auth_info.clone()), &flags.user) {
+    let found = name.and_then(|name| {
+        kubeconfig
+            .auth_infos
+            .iter()
+            .find(|u| &u.name == name)
+            .and_then(|u| u.auth_info.clone())
+    });
+    let mut user = match (found, &flags.user) {
         (Some(user), _) => user,
         (None, Some(name)) => {
-            let what = format!("user {name:?} does not exist in the kubeconfig");
-            return Err(bad(what, "Select another user with --user."));
+            return Err(bad(
+                format!("user {name:?} does not exist in the kubeconfig"),
+                "Select another user with --user.",
+            ));
         }
         (None, None) => AuthInfo::default(),
     };
     if let Some(token) = &flags.token {
-        user.token = Some(token.clone().into());
+        // The token field has a secret type, so construct it through serde.
+        let given: AuthInfo = serde_json::from_value(serde_json::json!({ "token": token }))
+            .map_err(|error| bad(format!("invalid --token: {error}"), ""))?;
+        user.token = given.token;
         user.token_file = None;
         user.auth_provider = None;
     }
@@ -293,16 +308,23 @@ async fn build(cluster: Cluster, user: AuthInfo) -> Result<Config, Error> {
             context: Some(Context {
                 cluster: NAME.to_owned(),
                 user: Some(NAME.to_owned()),
-                ..Context::default()
+                namespace: None,
+                extensions: None,
+                other: BTreeMap::default(),
             }),
             other: BTreeMap::default(),
         }],
         current_context: Some(NAME.to_owned()),
         ..Kubeconfig::default()
     };
-    let built = Config::from_custom_kubeconfig(chosen, &KubeConfigOptions::default()).await;
-    let next = "To inspect the context: kubectl config view --minify";
-    built.map_err(|error| bad(crate::ui::error::chain(&error), next))
+    Config::from_custom_kubeconfig(chosen, &KubeConfigOptions::default())
+        .await
+        .map_err(|error| {
+            bad(
+                crate::ui::error::chain(&error),
+                "To inspect the context: kubectl config view --minify",
+            )
+        })
 }
 
 /// Names of the contexts, for completion. Empty if there is no kubeconfig.

@@ -73,15 +73,18 @@ pub(crate) async fn became(session: &Session, name: &str) -> Option<String> {
 pub fn leftover(cluster: &TalosCluster, machine: &str, given: &Given) -> Option<String> {
     let status = cluster.status.as_ref()?;
     let here = given.at(namespace_of(&cluster.metadata));
-    let not_wiped = status.not_wiped.iter().any(|e| e.machine == machine);
-    let result = if not_wiped {
-        format!("{machine} was removed WITHOUT being wiped")
-    } else if status.abandoned.iter().any(|e| e.machine == machine) {
-        format!("The removal of {machine} was abandoned because its finalizer was removed")
-    } else {
-        return None;
-    };
-    Some(format!(
-        "{result}. For next steps:\n  kubectl ichor why{here}"
-    ))
+    if status
+        .not_wiped
+        .iter()
+        .any(|entry| entry.machine == machine)
+    {
+        return Some(format!(
+            "{machine} was removed WITHOUT being wiped. For next steps:\n  kubectl ichor why{here}"
+        ));
+    }
+    status
+        .abandoned
+        .iter()
+        .any(|entry| entry.machine == machine)
+        .then(|| format!("The removal of {machine} was abandoned because its finalizer was removed. For next steps:\n  kubectl ichor why{here}"))
 }

@@ -231,8 +231,11 @@ pub async fn history(session: &Session, cluster: &str) -> TalosHistoryStatus {
 
 /// The error for a namespace without a cluster. `command` is for the hint.
 pub async fn no_cluster(session: &Session, command: &'static str) -> Error {
-    let message = format!("namespace {} has no TalosCluster", session.namespace);
-    Error::failed(message).note(elsewhere(session, command).await.unwrap_or_default())
+    Error::failed(format!(
+        "namespace {} has no TalosCluster",
+        session.namespace
+    ))
+    .note(elsewhere(session, command).await.unwrap_or_default())
 }
 
 /// The error for an object that the namespace lacks, with the namespaces that may have it.

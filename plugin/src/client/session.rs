@@ -122,9 +122,14 @@ struct Page<T> {
 impl Session {
     /// Creates a client from a resolved kubeconfig. Runs any credential plugin; sends no request.
     pub fn connect(resolved: Resolved, timeout: Timeout, verbosity: u8) -> Result<Self, Error> {
-        let (namespace, place) = (resolved.namespace, resolved.place);
         let inner = ichor_k8s::connect::multiplexed(resolved.config)?;
-        Ok(Self::over(inner, namespace, place, timeout, verbosity))
+        Ok(Self::over(
+            inner,
+            resolved.namespace,
+            resolved.place,
+            timeout,
+            verbosity,
+        ))
     }
 
     /// A session over an existing client.
@@ -421,8 +426,11 @@ impl Session {
     /// on the local clock being correct.
     pub fn clock(&self) -> Clock {
         let ahead = self.journal().ahead.unwrap_or_default();
-        let now = ichor_clock::now().saturating_add(ahead);
-        Clock::relative(now.unwrap_or(Timestamp::MAX))
+        Clock::relative(
+            ichor_clock::now()
+                .saturating_add(ahead)
+                .unwrap_or(Timestamp::MAX),
+        )
     }
 }
 
@@ -457,10 +465,14 @@ impl Service<http::Request<Body>> for Observer {
             let outcome = inner.send(request).await;
             let mut journal = journal.lock().unwrap_or_else(PoisonError::into_inner);
             if let Some(shown) = shown {
-                let status = outcome.as_ref().map(|answer| answer.status().to_string());
-                let status = status.unwrap_or_else(ToString::to_string);
-                let time = started.elapsed().as_millis();
-                journal.notes.add(format!("{shown} {status} in {time} ms"));
+                let said = match &outcome {
+                    Ok(answer) => answer.status().to_string(),
+                    Err(error) => error.to_string(),
+                };
+                journal.notes.add(format!(
+                    "{shown} {said} in {} ms",
+                    started.elapsed().as_millis()
+                ));
             }
             match &outcome {
                 Ok(answer) => {
@@ -493,8 +505,11 @@ fn note_headers(journal: &mut Journal, headers: &http::HeaderMap) {
     if let Some(date) = date {
         let ahead = date.timestamp().duration_since(ichor_clock::now());
         // The header has one-second resolution, so ignore offsets of up to two seconds.
-        let is_off = ahead.abs() > SignedDuration::from_secs(2);
-        journal.ahead = Some(if is_off { ahead } else { SignedDuration::ZERO });
+        journal.ahead = Some(if ahead.abs() > SignedDuration::from_secs(2) {
+            ahead
+        } else {
+            SignedDuration::ZERO
+        });
     }
 }
 

@@ -12,7 +12,7 @@ use ichor_api::conditions::READY;
 use ichor_api::machine::ClusterReference;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosMachineSpec, names};
 use ichor_gitops::tracking::TrackingDecision;
-use k8s_openapi::api::core::v1::{Node, NodeStatus};
+use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
 use crate::actions::audit::{self, GitResult};
@@ -179,16 +179,19 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
 
 /// The name of the Node that runs at `address`.
 fn running_node<'n>(nodes: &'n [Node], address: &str) -> Option<&'n String> {
-    let runs_there = |status: &NodeStatus| {
-        let mut addresses = status.addresses.iter().flatten();
+    let running = nodes.iter().find(|node| {
+        let Some(status) = &node.status else {
+            return false;
+        };
         // A failed machine's Node can outlast its address.
         let mut conditions = status.conditions.iter().flatten();
-        addresses.any(|a| a.address == address)
+        status
+            .addresses
+            .iter()
+            .flatten()
+            .any(|a| a.address == address)
             && !conditions.any(|c| c.type_ == READY && c.status == "Unknown")
-    };
-    let running = nodes
-        .iter()
-        .find(|n| n.status.as_ref().is_some_and(runs_there));
+    });
     running?.metadata.name.as_ref()
 }
 
@@ -247,7 +250,6 @@ impl Add<'_> {
             return twin.map_or(Ok(false), |twin| refuse(twin, "is running at that address"));
         };
         let labels = same.metadata.labels.clone().unwrap_or_default();
-        let lacks_label = |(key, value): &(String, String)| labels.get(key) != Some(value);
         let node_name = &self.args.node_name;
         if same.is_being_deleted() {
             refuse(same, "is being removed")
@@ -258,7 +260,11 @@ impl Add<'_> {
         {
             refuse(same, "exists with another address, role or cluster")
         } else if (node_name.is_some() && *node_name != same.spec.node_name)
-            || self.args.label.iter().any(lacks_label)
+            || self
+                .args
+                .label
+                .iter()
+                .any(|(key, value)| labels.get(key) != Some(value))
         {
             refuse(same, "exists with another Node name or other labels")
         } else {

@@ -90,8 +90,10 @@ async fn select(
 }
 
 async fn list(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) -> Result<u8, Error> {
-    let name = name_of(&cluster.metadata);
-    let status = cluster.backup_status().cloned().unwrap_or_default();
+    let (name, status) = (
+        name_of(&cluster.metadata),
+        cluster.backup_status().cloned().unwrap_or_default(),
+    );
     let (clock, problem) = (session.clock(), findings::backup_problem(cluster));
     let report = json!({"cluster": name, "location": status.location, "dueAt": status.due_at, "problem": problem, "backups": status.verified});
     if io.document(&report)? {
@@ -105,12 +107,18 @@ async fn list(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) -> Res
     } else {
         let table = backup::table(&status.verified, clock, io.is_wide());
         io.out_lines(table.folded(session.format(io).width));
-        let machines = resources::machines(session, Some(&session.namespace), Some(name)).await;
-        let approved = machines.iter().flatten().filter(|m| m.spec.approved);
-        let control_planes = approved.filter(|m| m.is_control_plane());
+        let machines = resources::machines(session, Some(&session.namespace), Some(name))
+            .await
+            .unwrap_or_default();
+        let control_planes = machines
+            .iter()
+            .filter(|m| m.is_control_plane() && m.spec.approved);
         let addresses: Vec<_> = control_planes.map(|m| m.spec.address.as_str()).collect();
-        let key = status.verified[0].key.as_str();
-        let newest = cluster.spec.backup.as_ref().map(|spec| (&spec.s3, key));
+        let newest = cluster
+            .spec
+            .backup
+            .as_ref()
+            .map(|spec| (&spec.s3, status.verified[0].key.as_str()));
         io.note(&format!(
             "\nTo rehearse a restore of the newest backup:\n  {}",
             advice::restore_command(&addresses, newest)

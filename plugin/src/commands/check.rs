@@ -160,11 +160,11 @@ fn compare_files(
     has_new_gaps: bool,
     report: &mut Report,
 ) {
-    let title = |Manifest { object, .. }: &Manifest| {
+    let title = |own: &Manifest| {
         format!(
             "{} {}",
-            text(object, "/kind"),
-            text(object, "/metadata/name")
+            text(&own.object, "/kind"),
+            text(&own.object, "/metadata/name")
         )
     };
     let directory = |own: &Manifest| {
@@ -242,8 +242,12 @@ async fn read(
     if let Some((reference, revision)) = args.from.clone().zip(revision) {
         // A pull request that repairs the earlier revision must be able to pass.
         if is_broken {
-            let cause = format!("the files of {reference} cannot be read or built");
-            report.not_checked(None, &format!("What the merge does, because {cause}"));
+            report.not_checked(
+                None,
+                &format!(
+                    "What the merge does, because the files of {reference} cannot be read or built"
+                ),
+            );
             return Ok((Manifests::default(), after));
         }
         report.from = Some(Base {

@@ -56,12 +56,17 @@ pub fn run(args: &CompletionArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     }
     if let Some(chosen) = args.shell {
         let mut script = Vec::new();
-        let name = "kubectl-ichor";
-        let written =
-            shell(chosen).write_registration(SHELL_VARIABLE, name, name, name, &mut script);
-        written.map_err(|error| {
-            Error::failed(format!("failed to generate the completion script: {error}"))
-        })?;
+        shell(chosen)
+            .write_registration(
+                SHELL_VARIABLE,
+                "kubectl-ichor",
+                "kubectl-ichor",
+                "kubectl-ichor",
+                &mut script,
+            )
+            .map_err(|error| {
+                Error::failed(format!("failed to generate the completion script: {error}"))
+            })?;
         io.out(&String::from_utf8_lossy(&script));
     }
     Ok(exit::DONE)

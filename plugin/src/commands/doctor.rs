@@ -66,8 +66,12 @@ pub async fn run(session: &Session, args: &DoctorArgs, io: &mut Io<'_>) -> Resul
         .await?
         .ok_or_else(|| Error::failed("the checks did not finish within --timeout"))?;
     io.show(&checks, checks::lines(&checks))?;
-    let fails = |check: &Check| matches!(check.state, State::Wrong | State::Unknown);
-    Ok(exit::wait_if(checks.iter().any(fails)))
+    let passes = |check: &Check| matches!(check.state, State::Ok | State::Warning);
+    if checks.iter().all(passes) {
+        Ok(exit::DONE)
+    } else {
+        Ok(exit::WAIT)
+    }
 }
 
 /// Treats not-found and forbidden errors as results. Any other error ends the command.

@@ -59,19 +59,24 @@ pub async fn run(session: &Session, args: &ExportArgs, io: &mut Io<'_>) -> Resul
     let cluster = resources::named_or_only_cluster(session, cluster, "export").await?;
     let (name, namespace) = (name_of(&cluster.metadata), Some(session.namespace.as_str()));
     let (mut objects, mut selected) = (Vec::new(), BTreeSet::new());
-    let reference = "/spec/clusterRef/name";
     for (kind, plural, cluster_name) in [
         (Exported::Cluster, "talosclusters", "/metadata/name"),
-        (Exported::Machines, "talosmachines", reference),
-        (Exported::Patches, "talosconfigpatches", reference),
+        (Exported::Machines, "talosmachines", "/spec/clusterRef/name"),
+        (
+            Exported::Patches,
+            "talosconfigpatches",
+            "/spec/clusterRef/name",
+        ),
     ] {
         // Untyped, so that the fields of a newer release are kept.
         let is_wanted = only.is_empty() || only.contains(&kind);
         if !is_wanted && !only.contains(&Exported::Machines) {
             continue;
         }
-        let path = resources::path(plural, namespace);
-        let mut all = match session.list::<Value>(&path, "").await {
+        let mut all = match session
+            .list::<Value>(&resources::path(plural, namespace), "")
+            .await
+        {
             Err(_) if !is_wanted => {
                 io.note(&format!("Warning: {plural} could not be listed, so a label that they select may be missing."));
                 continue;

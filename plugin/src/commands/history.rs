@@ -49,10 +49,14 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
     );
     let clusters = clusters?;
     if let Some(name) = &args.scope.of
-        && clusters.iter().all(|c| name_of(&c.metadata) != name)
+        && clusters
+            .iter()
+            .all(|cluster| name_of(&cluster.metadata) != name)
     {
-        let object = format!("TalosCluster {name}");
-        return Err(Error::not_found(object, &session.namespace));
+        return Err(Error::not_found(
+            format!("TalosCluster {name}"),
+            &session.namespace,
+        ));
     }
     let mut stored = match optional(stored, "TalosHistories", "older changes", io) {
         Ok(stored) => stored.unwrap_or_default(),
@@ -61,12 +65,24 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
             Vec::new()
         }
     };
-    let omitted = "unfinished joins and removals";
-    let machines = optional(machines, "TalosMachines", omitted, io)?;
-    let omitted = "some reboots and shutdowns";
-    let operations = optional(operations, "TalosOperations", omitted, io)?;
-    let omitted = "the latest edits of patches";
-    let patches = optional(patches, "TalosConfigPatches", omitted, io)?;
+    let machines = optional(
+        machines,
+        "TalosMachines",
+        "unfinished joins and removals",
+        io,
+    )?;
+    let operations = optional(
+        operations,
+        "TalosOperations",
+        "some reboots and shutdowns",
+        io,
+    )?;
+    let patches = optional(
+        patches,
+        "TalosConfigPatches",
+        "the latest edits of patches",
+        io,
+    )?;
     if machines.is_none() || operations.is_none() {
         // Work whose object is not listed would seem to have ended.
         for status in stored.iter_mut().flat_map(|history| &mut history.status) {
@@ -90,13 +106,17 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
     let mut entries = report::entries(&clusters, &operations, &changes);
     entries.retain(|entry| {
         let has_ended = entry.state == State::Done || entry.finished_at.is_some();
-        let age = entry
-            .finished_at
-            .map(|end| seconds_between(end, format.clock.now));
-        let is_recent = |since: i64| age.is_some_and(|age| age <= since);
-        let mut names = subject.iter().chain(&machine);
+        let is_recent = |since: i64| {
+            entry
+                .finished_at
+                .is_some_and(|end| seconds_between(end, format.clock.now) <= since)
+        };
         (!has_ended || args.since.is_none_or(is_recent))
-            && (subject.is_none() || names.any(|named| entry.concerns(named)))
+            && (subject.is_none()
+                || subject
+                    .iter()
+                    .chain(&machine)
+                    .any(|named| entry.concerns(named)))
     });
     if io.document(&entries)? {
         return Ok(exit::DONE);
@@ -109,8 +129,12 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
         let none = format!("No changes{} found{period}.", of.unwrap_or_default());
         io.note(&resources::or_elsewhere(session, &clusters, &none, "history").await);
     } else {
-        let zone = TimeZone::system();
-        io.out_lines(table::lines(&entries, &zone, &format, io.is_wide()));
+        io.out_lines(table::lines(
+            &entries,
+            &TimeZone::system(),
+            &format,
+            io.is_wide(),
+        ));
     }
     Ok(exit::DONE)
 }

@@ -143,8 +143,13 @@ async fn exchange(
                     ""
                 }
             );
-            let word = name;
-            session.obtain(Consent::Typed { warning, word }, io)?;
+            session.obtain(
+                Consent::Typed {
+                    warning,
+                    word: name,
+                },
+                io,
+            )?;
         }
     }
     // Resuming a held removal needs another confirmation.
@@ -194,8 +199,11 @@ async fn exchange(
         && let Ok(left) = find(session, name).await
     {
         let around = Objects::around(session, &left).await;
-        let (group, format) = (around.group(&left), session.format(io));
-        io.out_lines(removal::lines(&left, &group, &format));
+        io.out_lines(removal::lines(
+            &left,
+            &around.group(&left),
+            &session.format(io),
+        ));
     }
     Ok(code)
 }
@@ -329,8 +337,11 @@ async fn wait_for_maintenance(
 
 /// Whether a reset leaves the machine powered off, as it does on cloud platforms.
 fn powers_off(machine: &TalosMachine) -> bool {
-    let status = machine.status.as_ref();
-    status.is_some_and(|status| status.powers_off_after_reset == Some(true))
+    machine
+        .status
+        .as_ref()
+        .and_then(|status| status.powers_off_after_reset)
+        == Some(true)
 }
 
 async fn join(session: &Session, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
@@ -371,8 +382,11 @@ async fn dry_run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Resu
     let verdict = report.plan.verdict;
     if verdict == Verdict::Refuse || (verdict == Verdict::Wait && !args.wipe.queue) {
         let message = format!("the replacement of {name} would be blocked");
-        let is_refused = verdict == Verdict::Refuse;
-        return Err(Error::blocked(is_refused, report.plan.reasons(), message));
+        return Err(Error::blocked(
+            verdict == Verdict::Refuse,
+            report.plan.reasons(),
+            message,
+        ));
     }
     permitted?;
     if let Some(with) = with

@@ -25,7 +25,7 @@ use crate::args::machines::SelectionArgs;
 use crate::args::parse::role;
 use crate::args::write::{WatchFlag, WriteFlags};
 use crate::client::consent::Consent;
-use crate::client::kinds::Kind::{Cluster, Operation};
+use crate::client::kinds;
 use crate::client::kinds::Named;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
@@ -92,14 +92,19 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     let cluster = cluster_of(session, &machines).await?;
     let selected = machines.clone();
     let is_named = matches!(selection, Selection::Names(_));
-    let name = name_of(&cluster.metadata);
-    let all = resources::machines(session, Some(&session.namespace), Some(name)).await?;
+    let all = resources::machines(
+        session,
+        Some(&session.namespace),
+        Some(name_of(&cluster.metadata)),
+    )
+    .await?;
     let all = Vec::from_iter(&all);
     machines.retain(|m| is_selectable(&cluster, m, &all) || (is_named && image(m).is_some()));
     let submission = submission(session, &cluster, &machines, selection);
     if let Some(existing) = submission.existing().await? {
         if session.is_dry() {
             io.out_lines(preview(&machines));
+            io.out_lines([HOLD]);
         }
         let ignored = ignored_checks(session, &cluster, args.ignore_checks, io).await?;
         if args.ignore_checks && session.is_dry() {
@@ -125,6 +130,7 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     }
     submission.check_admission(io).await?;
     io.out_lines(preview(&machines));
+    io.out_lines([HOLD]);
     warn_of_blockers(&machines, io);
     let ignored = ignored_checks(session, &cluster, args.ignore_checks, io).await?;
     Box::pin(warn_of_waits(
@@ -138,7 +144,7 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     let question = format!(
         "Drain, roll back and reboot {} in {}?",
         count(machines.len(), "machine"),
-        session.locate(name)
+        session.locate(name_of(&cluster.metadata))
     );
     session.obtain(Consent::Required(&question), io)?;
     if session.is_dry() {
@@ -152,7 +158,12 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
 /// The cluster whose upgraded machines are all meant, if `names` is that cluster or its last upgrade.
 async fn named_cluster(session: &Session, args: &RollbackArgs) -> Result<Option<String>, Error> {
     let names = &args.machines[..];
-    let is_whole = |named: &Named| matches!(named.kind, Some(Cluster | Operation));
+    let is_whole = |own: &Named| {
+        matches!(
+            own.kind,
+            Some(kinds::Kind::Cluster | kinds::Kind::Operation)
+        )
+    };
     let found = match names {
         [only] if is_whole(only) => Some(Found::named(session, only).await?),
         [only] if resources::find_machine(session, &only.name).await.is_err() => {
@@ -296,7 +307,6 @@ fn preview(machines: &[TalosMachine]) -> Vec<String> {
             format!("  Talos stays at {version}. This undoes only the last change of the schematic, such as an added extension.")
         }));
     }
-    lines.push(HOLD.to_owned());
     lines
 }
 

@@ -28,7 +28,6 @@ use crate::client::session::Session;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
 use crate::watch::work;
-use ichor_diagnosis::findings::damage;
 
 /// Start one waiting change now, outside its window
 ///
@@ -78,8 +77,11 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
         listed.extend(describe_patches(&patches, scope, operation.is_some()));
     }
     io.out_lines(&listed);
-    let lifetime = args.lifetime.unwrap_or(LIFETIME);
-    let mut marker = scope.marker(session, &cluster.metadata, lifetime);
+    let mut marker = scope.marker(
+        session,
+        &cluster.metadata,
+        args.lifetime.unwrap_or(LIFETIME),
+    );
     if args.ignore_checks {
         let (digests, lines) = start::failing_checks(cluster);
         marker.ignored_checks = digests;
@@ -90,7 +92,11 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
             printable(&failed.message)
         ));
     }
-    if let Some(loss) = scope.machines.iter().find_map(damage) {
+    if let Some(loss) = scope
+        .machines
+        .iter()
+        .find_map(ichor_diagnosis::findings::damage)
+    {
         let cause = loss.cause();
         io.note(&format!("Warning: only a fix can start, because {cause}"));
     }
@@ -202,12 +208,18 @@ fn describe(operation: &TalosOperation, title: &str, scope: &Scope) -> Vec<Strin
 }
 
 fn describe_patches(names: &BTreeSet<&str>, scope: &Scope, precede_upgrade: bool) -> Vec<String> {
-    let pending = |machine| (machine, patch::pending(&scope.patches, &[machine]));
-    let targets: Vec<_> = scope.machines.iter().map(pending).collect();
+    let targets: Vec<_> = scope
+        .machines
+        .iter()
+        .map(|m| (name_of(&m.metadata), patch::pending(&scope.patches, &[m])))
+        .collect();
     let mut lines = Vec::new();
     for name in names {
-        let reached = targets.iter().filter(|(_, patches)| patches.contains(name));
-        let machines: Vec<_> = reached.map(|(m, _)| name_of(&m.metadata)).collect();
+        let machines: Vec<_> = targets
+            .iter()
+            .filter(|(_, own)| own.contains(name))
+            .map(|(machine, _)| *machine)
+            .collect();
         let exists = scope.patches.iter().any(|p| name_of(&p.metadata) == *name);
         let verb = if exists { "apply to" } else { "remove from" };
         lines.push(format!(

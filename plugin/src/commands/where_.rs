@@ -52,8 +52,11 @@ pub struct Whereabouts {
 }
 
 pub async fn run(session: &Session, args: &WhereArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    let object = crate::client::target::declared(session, &args.object).await;
-    let found = find(session, &object).await?;
+    let found = find(
+        session,
+        &crate::client::target::declared(session, &args.object).await,
+    )
+    .await?;
     if io.document(&found)? {
         return Ok(exit::DONE);
     }
@@ -85,7 +88,12 @@ async fn find(session: &Session, object: &Object) -> Result<Whereabouts, Error> 
     let gathered = of_object(session, object).await?;
     let mut found = Whereabouts {
         object: format!("{}/{}", object.kind, object.name),
-        ..Whereabouts::default()
+        manager: None,
+        repository: None,
+        branch: None,
+        file: None,
+        line: None,
+        notice: None,
     };
     match &gathered.tracking {
         TrackingDecision::Known(nobody) if !nobody.is_managed() => {
@@ -130,8 +138,10 @@ async fn find(session: &Session, object: &Object) -> Result<Whereabouts, Error> 
             ));
         }
         (None, None) => {
-            let why = "the GitOps source is unknown".to_owned();
-            return Err(no(why, SEARCH_MANUALLY));
+            return Err(no(
+                "the GitOps source is unknown".to_owned(),
+                SEARCH_MANUALLY,
+            ));
         }
     };
     let request = PullRequest {
@@ -144,15 +154,23 @@ async fn find(session: &Session, object: &Object) -> Result<Whereabouts, Error> 
     };
     let look = async {
         let checkout = gitops::open(session, &gathered, &request).await?;
-        let sources = gitops::sources(&gathered, &request);
-        let place = checkout.find(&sources, &gitops::object(&gathered)).await?;
+        let (sources, object) = (
+            gitops::sources(&gathered, &request),
+            gitops::object(&gathered),
+        );
+        let place = checkout.find(&sources, &object).await?;
         Ok::<_, git::Error>((checkout.remote.page(), checkout.branch, place))
     };
-    let (page, branch, place) = match look.await {
-        Ok(found) => found,
-        Err(why) if why.is_permanent() => return Err(no(why.to_string(), SEARCH_MANUALLY)),
-        Err(why) => return Err(no(why.to_string(), why.next())),
-    };
+    let (page, branch, place) = look.await.map_err(|why| {
+        no(
+            why.to_string(),
+            if why.is_permanent() {
+                SEARCH_MANUALLY
+            } else {
+                why.next()
+            },
+        )
+    })?;
     found.repository = Some(page);
     found.branch = Some(branch);
     found.file = Some(place.file);

@@ -47,33 +47,49 @@ impl<'s> Build<'s> {
         let mut all = Vec::new();
         for (number, source) in sources.iter().enumerate() {
             // A TalosCluster can name any path.
-            let (path, directory) = (&source.path, source.directory());
-            let mut parts = Path::new(path).components();
-            if !parts.all(|part| matches!(part, Component::Normal(_))) {
-                let message = format!("the path {path:?} is outside the repository");
-                return Err(Error::Impossible(message));
+            if !Path::new(&source.path)
+                .components()
+                .all(|part| matches!(part, Component::Normal(_)))
+            {
+                return Err(Error::Impossible(format!(
+                    "the path {:?} is outside the repository",
+                    source.path
+                )));
             }
             let index = checkout.index(source).await?;
             let is_chart = index.files.contains(&child(&source.path, "Chart.yaml"));
             if is_chart && sources.len() == 1 {
-                let message = format!("{directory} is a Helm chart, which Ichor cannot edit");
-                return Err(Error::Impossible(message));
+                return Err(Error::Impossible(format!(
+                    "{} is a Helm chart, which Ichor cannot edit",
+                    source.directory()
+                )));
             }
             let tree = if is_chart {
-                Err(Gap::new(format!("the Helm chart in {directory}")))
+                Err(Gap::new(format!(
+                    "the Helm chart in {}",
+                    source.directory()
+                )))
             } else {
-                let earlier = earlier.map(|build| &build.sources[number].tree);
-                Tree::new(checkout, &index, source, object, earlier)
+                Tree::new(
+                    checkout,
+                    &index,
+                    source,
+                    object,
+                    earlier.map(|build| &build.sources[number].tree),
+                )
             };
             let tree = tree.unwrap_or_else(|gap| Tree {
                 gaps: vec![gap],
                 ..Tree::default()
             });
-            let has_files = index.files.iter().any(|file| below(file, path).is_some());
             let mut rendered = Rendered {
                 source,
                 tree,
-                is_missing: !path.is_empty() && !has_files,
+                is_missing: !source.path.is_empty()
+                    && index
+                        .files
+                        .iter()
+                        .all(|file| below(file, &source.path).is_none()),
                 object: None,
                 others: BTreeSet::new(),
             };
@@ -135,8 +151,12 @@ impl Rendered<'_> {
             originals.push((file, checkout.read(file).ok()));
             checkout.write(file, Some(&fields.to_string()))?;
         }
-        let env = &checkout.git.access.env;
-        let output = kustomize(env, checkout.folder(), &self.source.path).await;
+        let output = kustomize(
+            &checkout.git.access.env,
+            checkout.folder(),
+            &self.source.path,
+        )
+        .await;
         for (file, original) in originals {
             checkout.write(file, original.as_deref())?;
         }
@@ -166,15 +186,16 @@ impl Rendered<'_> {
             .lines()
             .find_map(|line| line.strip_prefix("kind: "))
             .unwrap_or_default();
-        let directory = self.source.directory();
         if kind.starts_with("ENC[") {
-            let part = format!("a manifest encrypted with SOPS in {directory}");
-            return Err(Gap::new(part));
+            return Err(Gap::new(format!(
+                "a manifest encrypted with SOPS in {}",
+                self.source.directory()
+            )));
         }
         if !kind.contains(&object.kind) && !kind.contains("${") {
             return Ok(None);
         }
-        let unreadable = || Gap::new(format!("a {} in {directory}", object.kind));
+        let unreadable = || Gap::new(format!("a {} in {}", object.kind, self.source.directory()));
         let value = parse(document).ok_or_else(unreadable)?;
         let variables = self.variables(&value);
         let [version, kind, name, mut namespace] = [
@@ -203,16 +224,26 @@ impl Rendered<'_> {
         let may_match = |(pattern, name): &(&String, &String)| {
             wildcard(pattern).is_ok_and(|glob| glob.is_match(name))
         };
-        let Some(variables) = variables.filter(|_| pairs.iter().all(may_match)) else {
-            return Ok(None);
-        };
-        let file = self.origin(&value).unwrap_or(directory);
-        let cause = match variables.unread.join(", ").as_str() {
-            "" => "a postBuild variable is undefined or uses an unsupported operator".to_owned(),
-            unread => format!("cannot read the postBuild variables in {unread}"),
-        };
-        let part = format!("a name or namespace in {file}");
-        Err(Gap::because(&part, cause))
+        match variables {
+            Some(variables) if pairs.iter().all(may_match) => {
+                let file = self
+                    .origin(&value)
+                    .unwrap_or_else(|| self.source.directory());
+                let cause = match variables.unread.as_slice() {
+                    [] => "a postBuild variable is undefined or uses an unsupported operator"
+                        .to_owned(),
+                    unread => format!(
+                        "cannot read the postBuild variables in {}",
+                        unread.join(", ")
+                    ),
+                };
+                Err(Gap::because(
+                    &format!("a name or namespace in {file}"),
+                    cause,
+                ))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// The variables that Flux substitutes in a rendered object.
@@ -258,14 +289,20 @@ pub(super) async fn kustomize(
         .env("HTTP_PROXY", NOWHERE)
         .env_remove("NO_PROXY")
         .env_remove("no_proxy")
-        .arg("kustomize")
-        .args(["--load-restrictor", "LoadRestrictionsNone", "."]);
+        .args([
+            "kustomize",
+            "--load-restrictor",
+            "LoadRestrictionsNone",
+            ".",
+        ]);
     let output = ended(build, "").await?;
     if !output.status.success() {
         let root = format!("{}/", folder.display());
         let message = String::from_utf8_lossy(&output.stderr).replace(&root, "");
-        let cause = said(message.as_bytes());
-        return Ok(Err(format!("kubectl kustomize: {cause}")));
+        return Ok(Err(format!(
+            "kubectl kustomize: {}",
+            said(message.as_bytes())
+        )));
     }
     // Trailing blank lines are kept: they can belong to a block scalar.
     let text = String::from_utf8_lossy(&output.stdout);

@@ -30,17 +30,24 @@ pub(super) struct Git {
 impl Git {
     /// Reads the user's relevant Git settings. `folder` must be outside any repository.
     pub async fn new(access: Access, folder: PathBuf) -> Result<Self, Error> {
-        let ssh = access.env.get("GIT_SSH_COMMAND").unwrap_or("ssh");
+        let ssh = access
+            .env
+            .get("GIT_SSH_COMMAND")
+            .unwrap_or("ssh")
+            .to_owned();
         let mut git = Self {
-            ssh: ssh.to_owned(),
             access,
             folder,
             hosts: Vec::new(),
             has_hooks_inside: false,
+            ssh,
         };
         let wanted = r"^(ichor\.host|core\.hookspath|core\.sshcommand)$";
-        let config = git.command(&["config", "--null", "--get-regexp", wanted]);
-        let found = ended(config, "").await?;
+        let found = ended(
+            git.command(&["config", "--null", "--get-regexp", wanted]),
+            "",
+        )
+        .await?;
         for entry in String::from_utf8_lossy(&found.stdout).split('\0') {
             let (key, value) = entry.split_once('\n').unwrap_or((entry, ""));
             match key {
@@ -228,22 +235,27 @@ impl Checkout {
         // After a redirect, git would send `http.extraHeader` and the answer of a catch-all
         // credential helper to the new host. The second setting outranks the user's own for a URL.
         let for_url = format!("http.{}.followRedirects=false", self.remote.address());
-        let mut settings = vec!["http.followRedirects=false".to_owned(), for_url];
-        // Use a credential helper scoped to this host, because a header would follow redirects.
-        // Pass the token in the environment, because other users can see arguments.
-        if self.credential.is_some() {
-            let helper = format!("credential.https://{}.helper", self.remote.web_host());
-            let ours = "!f() { test \"$1\" = get && printf 'username=%s\\npassword=%s\\n' \"$ICHOR_USER\" \"$ICHOR_TOKEN\"; }; f";
-            // An empty value disables the user's own helpers.
-            settings.extend([format!("{helper}="), format!("{helper}={ours}")]);
+        let args = [
+            &["-c", "http.followRedirects=false", "-c", for_url.as_str()][..],
+            args,
+        ]
+        .concat();
+        let args = args.as_slice();
+        match &self.credential {
+            None => self.git.command(args),
+            // Use a credential helper scoped to this host, because a header would follow redirects.
+            // Pass the token in the environment, because other users can see arguments.
+            Some(credential) => {
+                let helper = format!("credential.https://{}.helper", self.remote.web_host());
+                let ours = "!f() { test \"$1\" = get && printf 'username=%s\\npassword=%s\\n' \"$ICHOR_USER\" \"$ICHOR_TOKEN\"; }; f";
+                // An empty value disables the user's own helpers.
+                let (none, ours) = (format!("{helper}="), format!("{helper}={ours}"));
+                let settings = ["-c", none.as_str(), "-c", ours.as_str()];
+                let mut git = self.git.command(&[&settings[..], args].concat());
+                credential.give(&mut git);
+                git
+            }
         }
-        let mut git = self.git.command(&[]);
-        git.args(settings.iter().flat_map(|setting| ["-c", setting]))
-            .args(args);
-        if let Some(credential) = &self.credential {
-            credential.give(&mut git);
-        }
-        git
     }
 
     /// Runs git, and returns its standard output and standard error.
@@ -308,10 +320,18 @@ impl Checkout {
 
     /// The difference between `commit` and the staged files, in the format of `git apply`.
     pub(super) async fn staged_since(&self, commit: &str) -> Result<String, Error> {
-        let diff = ["diff", "--cached", "--src-prefix=a/", "--dst-prefix=b/"];
         let plain = ["--no-ext-diff", "--no-textconv", "--no-color"];
-        self.run(&[&diff[..], &plain, &[commit, "--"]].concat())
-            .await
+        let prefixes = ["--src-prefix=a/", "--dst-prefix=b/"];
+        self.run(
+            &[
+                &["diff", "--cached"],
+                &plain[..],
+                &prefixes,
+                &[commit, "--"],
+            ]
+            .concat(),
+        )
+        .await
     }
 
     /// Checks out `commit`, and discards the staged changes.

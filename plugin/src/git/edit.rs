@@ -104,8 +104,13 @@ impl<'e> Editor<'e> {
     }
 
     async fn build(&self, earlier: Option<&Build<'e>>) -> Result<Build<'e>, Error> {
-        let build = Build::new(self.checkout, self.sources, self.object, earlier);
-        Box::pin(build).await
+        Box::pin(Build::new(
+            self.checkout,
+            self.sources,
+            self.object,
+            earlier,
+        ))
+        .await
     }
 
     fn found<'b>(&self, build: &'b Build<'e>) -> Result<(&'b Rendered<'e>, &'b Value), Error> {
@@ -198,8 +203,12 @@ impl<'e> Editor<'e> {
             }
         }
         sites.truncate(TRIES);
-        let manifests = self.checkout.manifests(rendered, object)?;
-        for manifest in manifests.into_iter().take(TRIES) {
+        for manifest in self
+            .checkout
+            .manifests(rendered, object)?
+            .into_iter()
+            .take(TRIES)
+        {
             let path = [manifest.path(), owned(change.path)].concat();
             let Manifest { file, document, .. } = manifest;
             sites.push(Site {
@@ -250,18 +259,20 @@ impl<'e> Editor<'e> {
 
     /// Deletes a manifest. A file that becomes empty is deleted with the entries that list it.
     async fn delete(&mut self, build: &Build<'e>, manifest: &Manifest) -> Result<(), Error> {
-        let (file, document) = (&manifest.file, manifest.document);
+        let Manifest {
+            file,
+            document,
+            item,
+        } = manifest;
         let content = self.checkout.text(file)?;
         let parsed = File::read(&content).ok_or_else(|| Cause::Formatting.at(file))?;
         let values = parsed.values();
-        let item = manifest
-            .item
-            .filter(|_| items(&values[document]["items"]).len() > 1);
+        let item = item.filter(|_| items(&values[*document]["items"]).len() > 1);
         if item.is_some() || values.len() > 1 {
             check_unencrypted(file, &content)?;
             let rest = match item {
-                Some(item) => parsed.without_item(document, &["items"], item),
-                None => parsed.without(document),
+                Some(item) => parsed.without_item(*document, &["items"], item),
+                None => parsed.without(*document),
             };
             let rest = rest.ok_or_else(|| Cause::Formatting.at(file))?;
             return self.save(file, Some(&rest)).await;
@@ -366,8 +377,10 @@ fn overriding_file<'r>(
     change: &Change,
     sites: &'r [Site],
 ) -> Option<&'r str> {
-    let tree = &rendered.tree;
-    let key = change.path.last().copied().unwrap_or_default();
+    let (tree, key) = (
+        &rendered.tree,
+        change.path.last().copied().unwrap_or_default(),
+    );
     let annotations = rendered.source.overlay.get("commonAnnotations");
     if annotations.is_some_and(|annotations| annotations.get(key).is_some())
         || tree

@@ -65,8 +65,12 @@ impl Place {
     pub fn new(typed: &Path) -> Result<Self, Error> {
         let absolute = std::path::absolute(typed).map_err(|error| unreadable(typed, error))?;
         let resolved = absolute.ancestors().find_map(|ancestor| {
-            let rest = absolute.strip_prefix(ancestor).ok()?;
-            Some(ancestor.canonicalize().ok()?.join(rest))
+            Some(
+                ancestor
+                    .canonicalize()
+                    .ok()?
+                    .join(absolute.strip_prefix(ancestor).ok()?),
+            )
         });
         let resolved = resolved.unwrap_or(absolute);
         let root = resolved.ancestors().find(|own| own.join(".git").exists());
@@ -208,8 +212,10 @@ fn entries(place: &Place, directory: &str) -> Result<BTreeSet<String>, Error> {
     let mut found = BTreeSet::new();
     for entry in std::fs::read_dir(place.path(directory)).map_err(failed)? {
         let entry = entry.map_err(failed)?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let path = entry.path();
+        let (name, path) = (
+            entry.file_name().to_string_lossy().into_owned(),
+            entry.path(),
+        );
         let is_manifest =
             matches!(name.rsplit('.').next(), Some("yaml" | "yml" | "json")) && path.is_file();
         if !name.starts_with('.') && (is_manifest || path.is_dir()) {

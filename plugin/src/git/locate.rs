@@ -138,8 +138,16 @@ impl Checkout {
     /// The file of the Application or Flux Kustomization itself, or else a description of it.
     pub(super) async fn manager_file(&self, source: &Source) -> String {
         let (kind, name) = (source.manager.0, source.manager.1.as_str());
-        let grep = ["grep", "--no-color", "-zlF", "--all-match"];
-        let search = [grep, ["-e", kind, "-e", name]].concat();
+        let search = [
+            "grep",
+            "--no-color",
+            "-zlF",
+            "--all-match",
+            "-e",
+            kind,
+            "-e",
+            name,
+        ];
         // git grep fails if nothing matches.
         let files = self.run(&search).await.unwrap_or_default();
         let defines = |file: &&str| {
@@ -151,8 +159,11 @@ impl Checkout {
                     .any(|head| head.kind == kind && head.name == name)
             })
         };
-        let defining: Vec<_> = files.split_terminator('\0').filter(defines).collect();
-        match defining[..] {
+        match files
+            .split_terminator('\0')
+            .filter(defines)
+            .collect::<Vec<_>>()[..]
+        {
             [file] => file.to_owned(),
             _ => format!("the manifest of {kind} {name}"),
         }

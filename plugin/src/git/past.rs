@@ -163,8 +163,14 @@ struct Walk<'w> {
 
 impl Walk<'_> {
     async fn run(&self, synced: &[String]) -> Result<Past, Error> {
-        let (object, checkout) = (self.object, self.checkout);
-        let place = format!("branch {} of {}", checkout.branch, checkout.remote.page());
+        let (object, place) = (
+            self.object,
+            format!(
+                "branch {} of {}",
+                self.checkout.branch,
+                self.checkout.remote.page()
+            ),
+        );
         let start = self
             .commits
             .iter()
@@ -339,14 +345,18 @@ impl Walk<'_> {
         let files = manifests.iter().map(|manifest| manifest.file.clone());
         earlier.files = Some(files.chain(tree.modifiers()).collect());
         if let Some(manifest) = manifests.first().filter(|own| own.item.is_none()) {
-            let mut listings = tree.listings.iter();
-            let listing = listings.find(|listing| listing.manifest == manifest.file);
-            let listing = listing.and_then(|listing| {
-                let content = self.checkout.read(&listing.kustomization).ok()?;
-                let entries = File::read(&content)?.items(0, &[listing.field]);
-                let entry = entries.get(listing.index)?.clone();
-                Some((listing.kustomization.clone(), listing.field, entry))
-            });
+            let listing = tree
+                .listings
+                .iter()
+                .find(|own| own.manifest == manifest.file)
+                .and_then(|own| {
+                    let content = self.checkout.read(&own.kustomization).ok()?;
+                    let entry = File::read(&content)?
+                        .items(0, &[own.field])
+                        .get(own.index)?
+                        .clone();
+                    Some((own.kustomization.clone(), own.field, entry))
+                });
             let (file, content) = (manifest.file.clone(), self.checkout.text(&manifest.file)?);
             earlier.manifest = Some(Text {
                 file,
@@ -365,20 +375,35 @@ impl Walk<'_> {
         parent: &str,
         commit: &str,
     ) -> Result<Vec<(String, String)>, Error> {
-        let modified = ["--name-only", "-z", "--no-renames", "--diff-filter=M"];
-        let diff = [&["diff"], &modified[..], &[parent, commit]].concat();
-        let changed = self.checkout.run(&diff).await?;
+        let changed = self
+            .checkout
+            .run(&[
+                "diff",
+                "--name-only",
+                "-z",
+                "--no-renames",
+                "--diff-filter=M",
+                parent,
+                commit,
+            ])
+            .await?;
         let is_input = |file: &&str| {
             !is_kustomization(file)
                 && old.manifest.iter().all(|own| own.file != *file)
                 && old.files.as_ref().is_none_or(|files| files.contains(*file))
         };
         let mut inputs = Vec::new();
-        let files = changed.split_terminator('\0').filter(is_input);
-        for file in files.take(super::edit::TRIES) {
-            let blob = format!("{parent}:{file}");
-            let text = self.checkout.run(&["cat-file", "blob", &blob]).await?;
-            inputs.push((file.to_owned(), text));
+        for file in changed
+            .split_terminator('\0')
+            .filter(is_input)
+            .take(super::edit::TRIES)
+        {
+            inputs.push((
+                file.to_owned(),
+                self.checkout
+                    .run(&["cat-file", "blob", &format!("{parent}:{file}")])
+                    .await?,
+            ));
         }
         Ok(inputs)
     }

@@ -77,12 +77,15 @@ impl std::fmt::Display for Outcome {
                     request.url
                 )
             }
-            Self::Pushed { branch, link } => {
-                write!(f, "pushed branch {branch}; open a pull request ")?;
-                match link {
-                    Some(link) => write!(f, "at {link}"),
-                    None => f.write_str("on your Git host"),
-                }
+            Self::Pushed {
+                branch,
+                link: Some(link),
+            } => write!(f, "pushed branch {branch}; open a pull request at {link}"),
+            Self::Pushed { branch, link: None } => {
+                write!(
+                    f,
+                    "pushed branch {branch}; open a pull request on your Git host"
+                )
             }
             Self::AlreadyInGit => f.write_str("Git already contains this change"),
         }
@@ -160,9 +163,14 @@ impl Checkout {
     /// If git or the host's API fails. When only the API fails, the branch is still pushed, and
     /// the next attempt reuses it.
     pub async fn propose(&self, proposal: Proposal<'_>) -> Result<Published, Error> {
-        let (object, description) = (proposal.object, proposal.description);
+        let Proposal {
+            prepared,
+            object,
+            description,
+            ..
+        } = proposal;
         let mut warnings = Vec::new();
-        let is_in_git = proposal.prepared.patch.is_empty();
+        let is_in_git = prepared.patch.is_empty();
         if is_in_git && !description.overridden {
             let outcome = Outcome::AlreadyInGit;
             return Ok(Published { outcome, warnings });
@@ -264,11 +272,17 @@ impl Checkout {
 
     /// Checks out `branch`, stages the change on it, and compares the whole diff with the proposal.
     async fn fit(&self, base: &str, branch: &str, proposal: Proposal<'_>) -> Result<Fit, Error> {
-        let work = proposal.work;
+        let Proposal {
+            prepared,
+            sources,
+            object,
+            work,
+            ..
+        } = proposal;
         let Some(fork) = self.switch(branch, base).await? else {
             return Ok(Fit::Other);
         };
-        let fit = match self.prepare(proposal.sources, proposal.object, work).await {
+        let fit = match self.prepare(sources, object, work).await {
             Ok(more) if more.patch.is_empty() => Fit::Same,
             Ok(_) => Fit::Replaced,
             // A partial build cannot show that the branch has already deleted the object.
@@ -276,7 +290,7 @@ impl Checkout {
             Err(_) => return Ok(Fit::Other),
         };
         let whole = self.staged_since(&fork).await?;
-        let is_whole = edits(&whole).eq(edits(&proposal.prepared.patch));
+        let is_whole = edits(&whole).eq(edits(&prepared.patch));
         Ok(if is_whole { fit } else { Fit::Other })
     }
 

@@ -286,6 +286,7 @@ fn locations(api: Api, access: &Access, remote: &Remote) -> Vec<(String, String)
             .map(|(at, _)| under(&path[..at], &path[at + 1..]));
         all.extend(splits.filter(|(_, name)| name.contains('/')));
     }
+    // Only on GitLab can the name of a repository have more than two parts.
     if api == Api::GitLab {
         all
     } else {

@@ -153,13 +153,13 @@ fn overlay(value: &Value, labels: &str, fields: &[(&str, &str)]) -> Map<String, 
         .collect()
 }
 
-fn generated<T>(what: &str) -> Result<T, String> {
+fn refuse_generated<T>(what: &str) -> Result<T, String> {
     Err(format!(
         "the GitOps source is {what}, which Ichor cannot edit"
     ))
 }
 
-fn fixed<T>(what: &str) -> Result<T, String> {
+fn refuse_fixed<T>(what: &str) -> Result<T, String> {
     Err(format!(
         "the GitOps source is {what}, which a pull request cannot change"
     ))
@@ -223,7 +223,7 @@ fn argocd_source(source: &Value, detected: &str, namespace: &str) -> Result<Sour
     let (url, path) = (text(source, "/repoURL"), text(source, "/path"));
     if is_filled(source.get("chart")) {
         let chart = text(source, "/chart");
-        return generated(&format!("the Helm chart {chart} from {}", shown(url)));
+        return refuse_generated(&format!("the Helm chart {chart} from {}", shown(url)));
     }
     if url.is_empty() {
         return Err("the source has no repoURL".to_owned());
@@ -235,17 +235,17 @@ fn argocd_source(source: &Value, detected: &str, namespace: &str) -> Result<Sour
         ));
     }
     if is_filled(source.get("helm")) {
-        return generated(&format!("the Helm chart in {path:?}"));
+        return refuse_generated(&format!("the Helm chart in {path:?}"));
     }
     // A plugin that Argo CD discovers can appear in the Application's status only.
     if source["plugin"].is_object() || detected == "Plugin" {
-        return generated(&match text(source, "/plugin/name") {
+        return refuse_generated(&match text(source, "/plugin/name") {
             "" => "the output of an Argo CD plugin".to_owned(),
             name => format!("the output of the Argo CD plugin {name}"),
         });
     }
     if is_filled(source.pointer("/directory/jsonnet")) {
-        return generated(&format!("the Jsonnet program in {path:?}"));
+        return refuse_generated(&format!("the Jsonnet program in {path:?}"));
     }
     let overlay = overlay(
         source,
@@ -300,19 +300,19 @@ fn revision(revision: &str) -> Result<Option<String>, String> {
         return Ok(Some(branch.to_owned()));
     }
     if let Some(tag) = revision.strip_prefix("refs/tags/") {
-        return fixed(&format!("the tag {tag}"));
+        return refuse_fixed(&format!("the tag {tag}"));
     }
     if revision.starts_with("refs/") {
-        return fixed(&format!("the Git reference {revision}"));
+        return refuse_fixed(&format!("the Git reference {revision}"));
     }
     let is_hex = revision.bytes().all(|b| b.is_ascii_hexdigit());
     if is_hex && matches!(revision.len(), 40 | 64) {
-        return fixed(&format!("the commit {revision}"));
+        return refuse_fixed(&format!("the commit {revision}"));
     }
     if revision.contains(['*', '^', '~', '<', '>', '=', '|', ',', ' '])
         || revision.split('.').any(|part| part == "x" || part == "X")
     {
-        return fixed(&format!("the version range {revision:?}"));
+        return refuse_fixed(&format!("the version range {revision:?}"));
     }
     Ok(Some(revision.to_owned()))
 }
@@ -347,9 +347,9 @@ pub fn flux(
     let reference = match ["commit", "name", "semver", "tag", "branch"].map(of) {
         ["", "", "", "", branch] => format!("refs/heads/{}", text_or(branch, "master")),
         ["", "", "", tag, _] => format!("refs/tags/{tag}"),
-        ["", "", range, ..] => return fixed(&format!("the version range {range:?}")),
+        ["", "", range, ..] => return refuse_fixed(&format!("the version range {range:?}")),
         ["", name, ..] => name.to_owned(),
-        [commit, ..] => return fixed(&format!("the commit {commit}")),
+        [commit, ..] => return refuse_fixed(&format!("the commit {commit}")),
     };
     let overlay = overlay(
         spec,
@@ -389,7 +389,7 @@ pub fn flux(
 /// Rejects a HelmRelease, because its rendered objects cannot be edited.
 pub fn helm_release(release: &Value) -> Origin {
     let [namespace, name] = ["/namespace", "/name"].map(|key| text(&release["metadata"], key));
-    generated(&format!("the chart of HelmRelease {namespace}/{name}"))
+    refuse_generated(&format!("the chart of HelmRelease {namespace}/{name}"))
 }
 
 #[cfg(test)]

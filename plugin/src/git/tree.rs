@@ -208,8 +208,12 @@ impl<'w> Walk<'w> {
             return Ok(());
         }
         let prefix = child(&source.path, ".argocd-source");
-        let files = self.index.files.iter();
-        for file in files.filter(|file| file.starts_with(&prefix)) {
+        for file in self
+            .index
+            .files
+            .iter()
+            .filter(|file| file.starts_with(&prefix))
+        {
             let fields = self.parse(file)?;
             if fields != json!({"kustomize": {"images": fields["kustomize"]["images"]}}) {
                 return Err(Gap::new(format!("the parameter overrides in {file}")));
@@ -235,8 +239,10 @@ impl<'w> Walk<'w> {
 
     fn visit(&mut self, file: &str, depth: usize) -> Result<(), Gap> {
         if depth > DEPTH {
-            let cause = format!("more than {DEPTH} kustomizations are nested");
-            return Err(Gap::invalid(file, cause));
+            return Err(Gap::invalid(
+                file,
+                format_args!("more than {DEPTH} kustomizations are nested"),
+            ));
         }
         if self.tree.included.insert(file.to_owned()) {
             let original = self.parse(file)?;

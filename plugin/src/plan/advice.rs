@@ -60,13 +60,19 @@ async fn advise(
         && matter.wait.reason == BlockedReason::LocalData
         && group.cluster.is_some_and(TalosCluster::is_local)
         && let Some(node) = resources::node_of(machine)
+        && let Ok(seen) = Box::pin(ichor_storage::read(
+            &session.reader(),
+            group.cluster,
+            &node,
+            &machine.identity(),
+        ))
+        .await
     {
-        let (reader, identity) = (session.reader(), machine.identity());
-        let read = ichor_storage::read(&reader, group.cluster, &node, &identity);
-        if let Ok(seen) = Box::pin(read).await {
-            let advice = advice::of(matter, group, format);
-            return advice.after_evacuations(&seen.evacuations, group.cluster, &format.given);
-        }
+        return advice::of(matter, group, format).after_evacuations(
+            &seen.evacuations,
+            group.cluster,
+            &format.given,
+        );
     }
     let is_draining = (matches!(matter.subject, Subject::Machine(_))
         || blocking_pod(matter).is_some())

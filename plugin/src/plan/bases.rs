@@ -33,8 +33,10 @@ pub async fn audit(
     cluster: &TalosCluster,
     machines: &[&TalosMachine],
 ) -> Option<JoinSecret> {
-    let name = &cluster.spec.talos.config_secret_ref.as_ref()?.name;
-    let namespace = namespace_of(&cluster.metadata);
+    let (name, namespace) = (
+        &cluster.spec.talos.config_secret_ref.as_ref()?.name,
+        namespace_of(&cluster.metadata),
+    );
     let mut patches = resources::patches(session, Some(namespace)).await.ok()?;
     patches.retain(|patch| patch.spec.cluster_ref.name == name_of(&cluster.metadata));
     patches.iter().find(|patch| patch.spec.adopt)?;
@@ -48,8 +50,12 @@ pub async fn audit(
         let mut secrets: Vec<Value> = Vec::new();
         for name in &names {
             let path = format!("/api/v1/namespaces/{namespace}/secrets/{name}");
-            let secret = session.get(&path).await;
-            secrets.push(secret.map_err(|error| error.to_string())?);
+            secrets.push(
+                session
+                    .get(&path)
+                    .await
+                    .map_err(|error| error.to_string())?,
+            );
         }
         BaseAudit::of_secret(name, &secrets, patches, machines).map_err(|error| error.to_string())
     };
@@ -67,8 +73,12 @@ pub async fn unusable(
     machines: &[&TalosMachine],
 ) -> Option<String> {
     let name = &cluster.spec.talos.config_secret_ref.as_ref()?.name;
-    let (reader, namespace) = (session.reader(), namespace_of(&cluster.metadata));
-    let Some(secret) = reader.get::<Secret>(namespace, name).await.ok()? else {
+    let secret: Option<Secret> = session
+        .reader()
+        .get(namespace_of(&cluster.metadata), name)
+        .await
+        .ok()?;
+    let Some(secret) = secret else {
         return Some(format!("Secret {name} does not exist"));
     };
     if secret
@@ -95,8 +105,12 @@ let own = documents(file).iter().find_map(|document| pem(document.get("machine")
 /// The CA certificates in the agent's talosconfig, if the caller can read that Secret.
 async fn trusted_authorities(session: &Session, cluster: &TalosCluster) -> Option<String> {
     let name = &cluster.spec.talos.credentials_secret_ref.name;
-    let (reader, namespace) = (session.reader(), namespace_of(&cluster.metadata));
-    let data = reader.get::<Secret>(namespace, name).await.ok()??.data?;
+    let secret: Secret = session
+        .reader()
+        .get(namespace_of(&cluster.metadata), name)
+        .await
+        .ok()??;
+    let data = secret.data?;
     let config = documents(data.get("talosconfig").or(data.get("config"))?).pop()?;
     pem(config
         .get("contexts")?

@@ -37,8 +37,13 @@ impl Disruption {
         let snapshot = Snapshot::read(session, &request.spec.cluster_ref.name).await?;
         let plans = plans(session, &snapshot, machines, request).await?;
         let start = selection.append_to(Command::new("kubectl ichor reboot"));
-        let (start, here) = (start.words("-w"), session.here());
-        let plan = RolloutPlan::new(machines, plans, &snapshot, start, &here);
+        let plan = RolloutPlan::new(
+            machines,
+            plans,
+            &snapshot,
+            start.words("-w"),
+            &session.here(),
+        );
         Ok(Self::Rollout(Box::new(plan)))
     }
 

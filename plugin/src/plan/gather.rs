@@ -77,7 +77,13 @@ pub async fn plan_in(
     machine: &TalosMachine,
     request: Option<&TalosOperation>,
 ) -> Result<Plan, Error> {
-    let (cluster, machines) = (snapshot.cluster.as_ref(), &snapshot.machines);
+    let Snapshot {
+        cluster,
+        machines,
+        operations,
+        lock,
+        ..
+    } = snapshot;
     let action = request.map(|o| {
         o.spec
             .node
@@ -89,12 +95,17 @@ pub async fn plan_in(
     let reader = session.reader();
     let node = node_of(machine);
     let name = name_of(&machine.metadata);
-    let has_peers = machine.is_control_plane() && cluster.is_some_and(TalosCluster::is_local);
-    // Only a removal can lose data.
-    let wiped_node = node.as_deref().filter(|_| !reboot);
+    let has_peers =
+        machine.is_control_plane() && cluster.as_ref().is_some_and(TalosCluster::is_local);
     let (seen, kept, cordons, _) = tokio::join!(
         node_pods(session, snapshot, node.as_deref()),
-        kept(&reader, cluster, machine, wiped_node),
+        // Only a removal can lose data.
+        kept(
+            &reader,
+            cluster.as_ref(),
+            machine,
+            node.as_deref().filter(|_| !reboot)
+        ),
         OptionFuture::from(has_peers.then(|| cordoned(&reader, machines, name))),
         OptionFuture::from(reboot.then(|| Box::pin(snapshot.read_shared(session, request)))),
     );
@@ -124,16 +135,16 @@ pub async fn plan_in(
         foreign_worker: foreign.as_deref(),
         cordons: cordons.as_deref(),
         machine,
-        cluster,
+        cluster: cluster.as_ref(),
         machines,
-        operations: &snapshot.operations,
+        operations,
         counted: &counted,
-        lock: &snapshot.lock,
+        lock,
         request,
         may_override: false,
         clock: session.clock(),
     };
-    if matches!(snapshot.lock, Lock::Reported) {
+    if matches!(lock, Lock::Reported) {
         unseen.push(format!(
             "Lease {}: permission denied, so the lock state comes from the TalosCluster's status",
             names::lease_name(cluster_name)
@@ -154,14 +165,14 @@ pub async fn plan_in(
         .as_deref()
         .filter(|_| machine.is_control_plane())
         .and_then(|own| super::nodes::last_node(nodes, own));
-    let allows_downtime = request.is_some_and(|o| requests::allows_downtime(o, cluster));
+    let allows_downtime = request.is_some_and(|o| requests::allows_downtime(o, cluster.as_ref()));
     let downtime = allows_downtime.then(|| judge::downtime(&facts)).flatten();
     checks.extend(last_node);
-    let is_acted_on =
-        belonging(machine, cluster) == Belonging::Governed && !judge::is_unadopted(machine);
+    let governed = belonging(machine, cluster.as_ref()) == Belonging::Governed;
+    let touched = !judge::is_unadopted(machine);
     let mut pods = Vec::new();
     let (mut lost, mut volumes) = (Vec::new(), Vec::new());
-    if let Some(cluster) = cluster.filter(|_| is_acted_on) {
+    if let Some(cluster) = cluster.as_ref().filter(|_| governed && touched) {
         let options = cluster.drain_options(machine);
         let elsewhere = !cluster.is_local();
         let undrained = reboot
@@ -190,34 +201,40 @@ pub async fn plan_in(
             checks.push(check);
             (lost, volumes) = (claims, kept.volumes());
         }
-        if undrained {
+        let (check, judged) = if undrained {
             let message = format!(
                 "{name} is the only Node, so it is neither cordoned nor drained: its pods stop until it boots again"
             );
-            checks.push(Check::proceed(Rule::Drain, None, message));
+            (
+                Check::new(Rule::Drain, ichor_rules::Verdict::Proceed, message),
+                Vec::new(),
+            )
         } else {
-            let (check, judged) = pods::judge(&seen, &options);
-            checks.push(check);
-            pods = judged;
-        }
+            pods::judge(&seen, &options)
+        };
+        checks.push(check);
+        pods = judged;
     } else {
         unseen.clear();
     }
-    let groups = ichor_diagnosis::group(cluster, machines.iter(), None);
-    let group = groups.first();
-    if let Some(lasting) = group.and_then(|g| g.agents_silence(facts.clock))
-        && is_acted_on
+    let groups = ichor_diagnosis::group(cluster.as_ref(), machines.iter(), None);
+    if let Some(lasting) = groups.first().and_then(|g| g.agents_silence(facts.clock))
+        && governed
+        && touched
     {
         unseen.push(format!(
             "the current health of the machines: the agent has not reported{lasting}"
         ));
     }
-    let restored = group.and_then(findings::restore_hold);
+    let restored = groups.first().and_then(findings::restore_hold);
     let restored = restored.map(|hold| (BlockedReason::Restored, hold.wait.message));
-    let untrusted = cluster.and_then(|cluster| cluster.untrusted_etcd());
+    let untrusted = cluster
+        .as_ref()
+        .and_then(|cluster| cluster.untrusted_etcd());
     let untrusted = untrusted.map(|why| (BlockedReason::MultipleEtcdClusters, why.to_owned()));
     if let Some((reason, message)) = restored.or(untrusted)
-        && is_acted_on
+        && governed
+        && touched
     {
         checks.insert(0, Check::wait(Rule::Restored, reason, None, message));
     }
@@ -225,46 +242,64 @@ pub async fn plan_in(
         Some(_) => cluster.is_observed(),
         None => ichor_rules::mode::refuses_removal(cluster, machine),
     };
-    if let Some(cluster) = cluster.filter(is_refused) {
-        let reason = BlockedReason::ObserveMode;
-        let cause = ichor_rules::mode::cause(cluster);
+    if let Some(cluster) = cluster.as_ref().filter(is_refused) {
+        let (reason, cause) = (
+            BlockedReason::ObserveMode,
+            ichor_rules::mode::cause(cluster),
+        );
         checks.insert(0, Check::refuse(Rule::ObserveMode, reason, None, cause));
     }
-    let accepted = machine.annotation(names::ACCEPT_DATA_LOSS);
-    let staged = group.filter(|_| reboot);
-    let staged = staged.and_then(|group| group.staged_damage(machine, &group.machines));
-    let staged = staged.map(|risk| risk.to_string());
-    let mut plan = Plan {
+    let plan = Plan {
         action,
-        reset: Reset::of(machine).filter(|_| !reboot && is_acted_on),
-        volumes,
-        lost,
-        keeps_data: kept.open(accepted.unwrap_or_default()).is_empty(),
-        warnings: kept.warnings().chain(staged).collect(),
-        downtime,
+        reset: Reset::of(machine).filter(|_| !reboot && governed && touched),
         ..Plan::new(name, checks, pods, unseen)
     };
     let format = Format::plain(session.clock(), session.given.clone());
     let next = match blocked_pod(&plan) {
         Some(pod) => Some(unblock(session, pod, &format).await),
-        None => group.map(|group| next(&plan, machine, group, &format)),
+        None => groups
+            .first()
+            .map(|group| next(&plan, machine, group, &format)),
     };
-    let reason = plan.blocking().first().and_then(|check| check.reason());
-    if reason != Some(BlockedReason::LocalData) {
-        kept.evacuations.clear();
-    }
-    plan.next = next.map(|next| next.after_evacuations(&kept.evacuations, cluster, &session.given));
-    if let Some(request) = request.filter(|_| is_acted_on) {
-        let added = storage::add_to(&mut plan, session, snapshot, machine, request);
-        Box::pin(added).await;
+    let is_about_data = plan
+        .blocking()
+        .first()
+        .is_some_and(|check| check.reason() == Some(BlockedReason::LocalData));
+    let evacuations = if is_about_data {
+        &kept.evacuations[..]
+    } else {
+        &[]
+    };
+    let next =
+        next.map(|next| next.after_evacuations(evacuations, cluster.as_ref(), &session.given));
+    let accepted = machine.annotation(names::ACCEPT_DATA_LOSS);
+    let staged = groups.first().filter(|_| reboot);
+    let staged = staged.and_then(|group| group.staged_damage(machine, &group.machines));
+    let staged = staged.map(|risk| risk.to_string());
+    let mut plan = Plan {
+        volumes,
+        lost,
+        keeps_data: kept.open(accepted.unwrap_or_default()).is_empty(),
+        warnings: kept.warnings().chain(staged).collect(),
+        downtime,
+        next,
+        ..plan
+    };
+    if let Some(request) = request.filter(|_| governed && touched) {
+        Box::pin(storage::add_to(
+            &mut plan, session, snapshot, machine, request,
+        ))
+        .await;
     }
     Ok(plan)
 }
 
 /// Whether the cluster has no Node but `node`. If Nodes cannot be listed, its machines are counted.
 async fn is_only_node(session: &Session, node: Option<&str>, machines: usize) -> bool {
-    let nodes = Api::<Node>::all(session.client());
-    let two = ListParams::default().limit(2);
+    let (nodes, two) = (
+        Api::<Node>::all(session.client()),
+        ListParams::default().limit(2),
+    );
     let request = Request::many("list", "nodes", None);
     match session.bounded(request, nodes.list_metadata(&two)).await {
         Ok(listed) => matches!(&listed.items[..], [only] if only.metadata.name.as_deref() == node),
@@ -318,7 +353,9 @@ fn next(plan: &Plan, machine: &TalosMachine, group: &Group<'_>, format: &Format)
         Some(_) => ("reboot", "reboot", "-w"),
     };
     let run = |text: &str, flag| {
-        let command = ichor(subcommand, &plan.machine);
+        let command = Command::new("kubectl ichor")
+            .words(subcommand)
+            .arg(&plan.machine);
         Advice::run(text, command.words(flag).words(watch), &here)
     };
     let Some(check) = plan.blocking().into_iter().next() else {
@@ -499,8 +536,11 @@ async fn releasing_operator(session: &Session, pod: &Pod) -> Option<Operator> {
             (controller(&other) == controller(pod)).then(|| outline(other))
         }),
     );
-    let spec = node.ok().flatten().and_then(|node| node.spec);
-    let is_cordoned = spec.is_some_and(|spec| spec.unschedulable == Some(true));
+    let is_cordoned = node
+        .ok()
+        .flatten()
+        .and_then(|node| node.spec?.unschedulable)
+        == Some(true);
     if operator == Operator::Longhorn && !last_replicas(session, pod).await.is_empty() {
         return None;
     }
@@ -520,8 +560,13 @@ async fn try_eviction(session: &Session, pod: &Pod) -> Option<Tried> {
             field_manager: None,
         },
     };
-    let request = Request::one("create", "pods/eviction", namespace, name);
-    let Err(error) = session.bounded(request, pods.evict(name, &params)).await else {
+    let answer = session
+        .bounded(
+            Request::one("create", "pods/eviction", namespace, name),
+            pods.evict(name, &params),
+        )
+        .await;
+    let Err(error) = answer else {
         return Some(Tried::Allowed);
     };
     let status = error.status().filter(|status| status.code == 429)?;

@@ -199,15 +199,26 @@ fn safeguards(
     seen: &Seen,
 ) -> Vec<Check> {
     let (machine, name) = (facts.machine, name_of(&facts.machine.metadata));
-    let others = facts.machines.iter().filter(|m| is_peer(m, name));
-    let outages = others.filter_map(|peer| {
-        let cause = &peer.unready_control_plane()?.message;
-        let outage = Outage::reported(peer)?;
-        Some(Concern::components(name_of(&peer.metadata), outage, cause))
-    });
-    let cordons = facts.cordons.unwrap_or_default().iter().cloned();
+    let outages = facts
+        .machines
+        .iter()
+        .filter(|m| is_peer(m, name))
+        .filter_map(|peer| {
+            let cause = &peer.unready_control_plane()?.message;
+            Some(Concern::components(
+                name_of(&peer.metadata),
+                Outage::reported(peer)?,
+                cause,
+            ))
+        });
     let peers = Peers {
-        concerns: cordons.chain(outages).collect(),
+        concerns: facts
+            .cordons
+            .into_iter()
+            .flatten()
+            .cloned()
+            .chain(outages)
+            .collect(),
         own: Outage::reported(machine),
         is_own_doubtful: machine.has_unresponsive_api_server(),
         may_repair: facts.request.is_some_and(|o| may_repair(o, machine)),
@@ -250,8 +261,11 @@ fn safeguards(
             (Safeguard::Peers, _)
                 if let Some(peer) = peers.blocking().next().filter(|c| c.outage.is_some()) =>
             {
-                let message = format!("control plane {}", peer.message);
-                Check::new(Rule::ControlPlane, Verdict::Wait, message)
+                Check::new(
+                    Rule::ControlPlane,
+                    Verdict::Wait,
+                    format!("control plane {}", peer.message),
+                )
             }
             (Safeguard::Peers, _) if facts.cordons.is_none() => continue,
             (Safeguard::LastWorker, _) if facts.may_override && !is_waived => Check {
@@ -292,7 +306,12 @@ fn unasked(machine: &TalosMachine, reboot: bool) -> Option<Check> {
         }
         _ => return None,
     };
-    Some(Check::wait(Rule::Removal, reason, None, &ready.message))
+    Some(Check::wait(
+        Rule::Removal,
+        reason,
+        None,
+        ready.message.clone(),
+    ))
 }
 
 /// Whether both the Talos API and the Node are down, so that a removal will treat the machine as dead.
@@ -380,36 +399,45 @@ impl Seen {
 }
 
 fn live(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -> LiveEtcd {
-    let members = status.members.iter().filter_map(|reported| {
-        let health = match reported.message.as_str() {
-            _ if reported.healthy => Health::Healthy,
-            _ if reported.machine.is_none() && reported.started && !reported.learner => {
-                Health::Unknown
-            }
-            "" => Health::Unhealthy("reported unhealthy by the agent".to_owned()),
-            cause => Health::Unhealthy(cause.to_owned()),
-        };
-        Some(Member {
-            listed: ListedMember {
-                id: names::parse_etcd_id(&reported.id)?,
-                name: reported.name.clone(),
-                peer_urls: reported.peer_urls.clone(),
-                learner: reported.learner,
-            },
-            machine: reported.machine.clone(),
-            health,
+    let members: Vec<Member> = status
+        .members
+        .iter()
+        .filter_map(|m| {
+            Some(Member {
+                listed: ListedMember {
+                    id: names::parse_etcd_id(&m.id)?,
+                    name: m.name.clone(),
+                    peer_urls: m.peer_urls.clone(),
+                    learner: m.learner,
+                },
+                machine: m.machine.clone(),
+                health: if m.healthy {
+                    Health::Healthy
+                } else if m.machine.is_none() && m.started && !m.learner {
+                    Health::Unknown
+                } else {
+                    Health::Unhealthy(if m.message.is_empty() {
+                        "reported unhealthy by the agent".to_owned()
+                    } else {
+                        m.message.clone()
+                    })
+                },
+            })
         })
+        .collect();
+    let leader = status.leader.as_deref().and_then(|leader| {
+        members
+            .iter()
+            .find(|m| m.listed.name == leader)
+            .map(|m| m.listed.id)
     });
-    let members: Vec<_> = members.collect();
-    let is_leader = |member: &&Member| status.leader.as_ref() == Some(&member.listed.name);
-    let leader = members.iter().find(is_leader).map(|m| m.listed.id);
     let alarms = status.alarms.iter().filter_map(|alarm| {
         Some(Alarm {
             member_id: names::parse_etcd_id(&alarm.member_id)?,
             kind: alarm.alarm,
         })
     });
-    if leader.is_some() {
+    if leader.is_some() && !members.is_empty() {
         return LiveEtcd::Listed(Members {
             leader,
             all: members,
@@ -453,16 +481,22 @@ fn quorum_lost(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -
 fn live_etcd(mut check: Check, seen: &Seen, facts: &Facts<'_>) -> Check {
     let target = seen.target(facts.machine);
     if let Some(why) = &seen.too_old {
-        let message = format!("{why}. The agent checks etcd directly before it removes a machine");
-        return Check::new(Rule::LiveEtcd, Verdict::Wait, message);
+        return Check::new(
+            Rule::LiveEtcd,
+            Verdict::Wait,
+            format!("{why}. The agent checks etcd directly before it removes a machine"),
+        );
     }
     if !facts.counted.target_counts()
         && target.member_id.is_none()
         && matches!(&seen.etcd, LiveEtcd::NoList { .. })
     {
         // etcd was never bootstrapped or the machine never joined, so etcd loses no member.
-        let message = format!("{} has no etcd member{}", target.machine, seen.age);
-        return Check::proceed(Rule::LiveEtcd, None, message);
+        return Check::new(
+            Rule::LiveEtcd,
+            Verdict::Proceed,
+            format!("{} has no etcd member{}", target.machine, seen.age),
+        );
     }
     check.cause.message.push_str(&seen.age);
     check
@@ -551,18 +585,29 @@ fn under_way(facts: &Facts<'_>) -> Option<Check> {
     if !machine.is_being_deleted() {
         return None;
     }
-    let Some(removal) = machine.condition(REMOVAL_CONDITION) else {
-        let message = "the removal is already requested, but the agent has not started it";
-        return Some(Check::proceed(Rule::Removal, None, message));
-    };
-    let (step, cause) = (removal.reason, &removal.message);
-    let (verdict, state) = if removal.status == ConditionStatus::True {
-        (Verdict::Proceed, format!("at step {step}"))
-    } else {
-        (Verdict::Wait, format!("blocked ({step}): {cause}"))
-    };
-    let message = format!("the removal has already started and is {state}");
-    Some(Check::new(Rule::Removal, verdict, message))
+    Some(match machine.condition(REMOVAL_CONDITION) {
+        Some(c) if c.status != ConditionStatus::True => Check::new(
+            Rule::Removal,
+            Verdict::Wait,
+            format!(
+                "the removal has already started and is blocked ({}): {}",
+                c.reason, c.message
+            ),
+        ),
+        Some(c) => Check::new(
+            Rule::Removal,
+            Verdict::Proceed,
+            format!(
+                "the removal has already started and is at step {}",
+                c.reason
+            ),
+        ),
+        None => Check::new(
+            Rule::Removal,
+            Verdict::Proceed,
+            "the removal is already requested, but the agent has not started it",
+        ),
+    })
 }
 
 /// Who holds the lock and since when.

@@ -136,7 +136,9 @@ fn judge_pod(pod: &Pod, seen: &Seen, policy: &DrainPolicy) -> PlanPod {
                 ));
             }
             has_note = !notes.is_empty() || (Operator::of(pod).is_some() && !detail.is_empty());
-            notes.splice(..0, (!detail.is_empty()).then_some(detail));
+            if !detail.is_empty() {
+                notes.insert(0, detail);
+            }
             ("Evict", blocked, notes.join("; "))
         }
     };
@@ -176,12 +178,16 @@ fn eviction(
         Forecast::Free => (None, String::new()),
         Forecast::Allowed(budget) => {
             let numbers = blocked_by(budget);
-            let allowed = text::count(numbers.allowed, "disruption");
-            let detail = format!(
-                "covered by PodDisruptionBudget {} ({allowed} allowed; {} healthy, {} required)",
-                numbers.name, numbers.current, numbers.desired
-            );
-            (None, detail)
+            (
+                None,
+                format!(
+                    "covered by PodDisruptionBudget {} ({} allowed; {} healthy, {} required)",
+                    numbers.name,
+                    text::count(numbers.allowed, "disruption"),
+                    numbers.current,
+                    numbers.desired
+                ),
+            )
         }
         Forecast::Blocked(budget) => match tried.get(&key(budget)) {
             Some(Tried::Allowed) => (None, String::new()),
@@ -192,8 +198,11 @@ fn eviction(
             ),
         },
         Forecast::SeveralBudgets(covering) => {
-            let names: Vec<_> = covering.iter().map(|budget| key(budget).1).collect();
-            let names = names.join(", ");
+            let names = covering
+                .iter()
+                .map(|b| key(b).1)
+                .collect::<Vec<_>>()
+                .join(", ");
             let detail = format!(
                 "covered by {} PodDisruptionBudgets ({names}); Kubernetes cannot evict a pod that has more than one",
                 budgets_of(pod, budgets).len()
@@ -209,16 +218,24 @@ fn summary(pods: &[PlanPod], budgets_seen: bool) -> Check {
     };
     let must_go = count(&|p| p.action != "Skip");
     let blocked = count(&|p| p.blocked_by.is_some());
-    let leaving = text::count(must_go, "pod");
-    let message = match blocked {
-        0 if budgets_seen => format!("{leaving} to evict, none blocked"),
-        0 => format!("{leaving} to evict, none blocked (PodDisruptionBudgets were not checked)"),
-        _ => format!("{blocked} of {leaving} cannot be evicted"),
-    };
+    let mut check = Check::new(Rule::Drain, Verdict::Proceed, String::new());
     // `before` counts the pods that must leave, and `after` those that are currently blocked.
-    let mut check = Check::proceed(Rule::Drain, Some((must_go, blocked)), message);
-    if blocked > 0 {
-        check.verdict = Verdict::Wait;
+    check.before = Some(must_go);
+    check.after = Some(blocked);
+    if blocked == 0 {
+        check.cause.message = format!("{} to evict, none blocked", text::count(must_go, "pod"));
+        if !budgets_seen {
+            check
+                .cause
+                .message
+                .push_str(" (PodDisruptionBudgets were not checked)");
+        }
+        return check;
     }
+    check.verdict = Verdict::Wait;
+    check.cause.message = format!(
+        "{blocked} of {} cannot be evicted",
+        text::count(must_go, "pod")
+    );
     check
 }

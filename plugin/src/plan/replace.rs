@@ -77,20 +77,27 @@ async fn read(session: &Session, old: &str, with: Option<&str>) -> Result<Report
         ));
     }
     plan.checks.splice(0..0, obstacle);
-    plan.verdict = super::highest(&plan.checks);
-    let (text, command) = match plan.blocking().first() {
-        None => ("To start the replacement:", start),
-        Some(check) if check.rule == Rule::Replacement => (
+    plan.verdict = plan
+        .checks
+        .iter()
+        .map(|check| check.verdict)
+        .max()
+        .unwrap_or(Verdict::Proceed);
+    let here = session.here();
+    plan.next = match plan.blocking().first() {
+        None if steps.is_empty() => None,
+        None => Some(Advice::run("To start the replacement:", start, &here)),
+        Some(check) if check.rule == Rule::Replacement => Some(Advice::run(
             "To see the state of the machines:",
             Command::new("kubectl ichor status"),
-        ),
-        Some(_) => (
+            &here,
+        )),
+        Some(_) => Some(Advice::run(
             "To see what blocks the removal:",
             ichor("plan remove", name),
-        ),
+            &here,
+        )),
     };
-    // Without steps, there are no checks either.
-    plan.next = (!steps.is_empty()).then(|| Advice::run(text, command, &session.here()));
     Ok(Report {
         plan,
         replacement,

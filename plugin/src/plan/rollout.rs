@@ -115,8 +115,14 @@ pub fn notes(
             abridged(&down, 20)
         ));
         let skip = Command::new("kubectl ichor resume").flag("--skip", down.join(","));
-        let text = "To continue anyway, start the rollout with --queue or -w, then run:";
-        lines.extend(Advice::run(text, skip, here).lines());
+        lines.extend(
+            Advice::run(
+                "To continue anyway, start the rollout with --queue or -w, then run:",
+                skip,
+                here,
+            )
+            .lines(),
+        );
     }
     escaped(lines)
 }
@@ -224,17 +230,21 @@ impl RolloutPlan {
             },
             _ => Advice::run("To start the rollout:", start, here),
         };
-        let unseen = machines.iter().flat_map(|plan| plan.unseen.clone());
+        let unseen: BTreeSet<_> = machines
+            .iter()
+            .flat_map(|plan| plan.unseen.clone())
+            .collect();
+
         let skipped = selected.iter().filter(|m| !is_member(m));
         Self {
             verdict,
             max_unavailable,
-            unseen: unseen.collect(),
             machines,
             skipped: skipped.map(|m| name_of(&m.metadata).to_owned()).collect(),
             powered_off: powered_off(selected),
             next,
             notes,
+            unseen,
         }
     }
 }

@@ -191,25 +191,34 @@ impl Selection<'_> {
 
     /// Appends the arguments that repeat this selection.
     pub(crate) fn append_to(self, mut command: Command) -> Command {
+        if let Self::Matching {
+            cluster: Some(name),
+            ..
+        } = self
+        {
+            command = command.flag("--of", name);
+        }
         match self {
             Self::Names(names) => command.args(names),
+            Self::Matching {
+                role: None,
+                labels: None,
+                pending: false,
+                ..
+            } => command.words("--all"),
             Self::Matching {
                 role,
                 labels,
                 pending,
-                cluster,
+                ..
             } => {
-                let role = role.map(MachineRole::as_str);
-                for (flag, value) in [("--of", cluster), ("--role", role), ("-l", labels)] {
-                    if let Some(value) = value {
-                        command = command.flag(flag, value);
-                    }
+                if let Some(role) = role {
+                    command = command.flag("--role", role.as_str());
                 }
-                match (role.or(labels), pending) {
-                    (_, true) => command.words("--pending"),
-                    (None, false) => command.words("--all"),
-                    (Some(_), false) => command,
+                if let Some(labels) = labels {
+                    command = command.flag("-l", labels);
                 }
+                command.words(if pending { "--pending" } else { "" })
             }
         }
     }
@@ -253,11 +262,17 @@ async fn zone_positions(
         .bounded(request, api.list_metadata(&params))
         .await
         .ok()?;
-    let zones = nodes.into_iter().filter_map(|node| {
-        let zone = node.metadata.labels?.remove("topology.kubernetes.io/zone");
-        node.metadata.name.zip(zone)
-    });
-    let zones: BTreeMap<_, _> = zones.collect();
+    let zones: BTreeMap<_, _> = nodes
+        .into_iter()
+        .filter_map(|node| {
+            Some((
+                node.metadata.name?,
+                node.metadata
+                    .labels?
+                    .remove("topology.kubernetes.io/zone")?,
+            ))
+        })
+        .collect();
     let mut first = BTreeMap::new();
     let positions = machines.iter().enumerate().map(|(mut position, machine)| {
         if !machine.is_control_plane() {

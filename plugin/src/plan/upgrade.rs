@@ -401,8 +401,14 @@ pub async fn preview(
     let checked = availability::check(&mut preview.plan, cluster, &machines, factories, &here);
     let unchecked = Box::pin(checked).await;
     preview.notes.extend(unchecked);
-    let differences = differences::check(&mut preview.plan, cluster, &machines, factories);
-    preview.notes.extend(Box::pin(differences).await);
+    let differences = Box::pin(differences::check(
+        &mut preview.plan,
+        cluster,
+        &machines,
+        factories,
+    ))
+    .await;
+    preview.notes.extend(differences);
     if preview.plan.hops.is_empty() {
         Box::pin(clients::describe(session, &mut preview, cluster, &machines)).await;
         return Ok(preview);
@@ -420,8 +426,14 @@ pub async fn preview(
         };
         preview.add_foreign_nodes(nodes.as_deref(), &machines);
     }
-    let checked = obstacles::check(session, &mut preview, cluster, snapshot, past);
-    Box::pin(checked).await;
+    Box::pin(obstacles::check(
+        session,
+        &mut preview,
+        cluster,
+        snapshot,
+        past,
+    ))
+    .await;
     Ok(preview)
 }
 

@@ -401,10 +401,21 @@ fn from_declared(gitops: &GitOpsSpec, edit: Edit, why: String) -> PullRequest {
 /// Selects the edit for Git. Deleting a protected object takes two merges: the annotation must be
 /// live first, and syncing a manifest without it would remove it again.
 fn edit(snapshot: &Snapshot<'_>) -> Edit {
-    let AllowDelete { live, in_git } = snapshot.allow_delete;
     match snapshot.action {
-        Action::DeleteMachine if !live || in_git == Some(false) => Edit::AddAllowDelete,
-        Action::DeleteMachine | Action::DeletePatch => Edit::RemoveDocument,
-        _ => Edit::SetFields,
+        Action::Approve
+        | Action::Reject
+        | Action::UpdatePatch
+        | Action::Upgrade
+        | Action::Pause
+        | Action::Resume
+        | Action::Extensions => Edit::SetFields,
+        Action::DeletePatch => Edit::RemoveDocument,
+        Action::DeleteMachine => match snapshot.allow_delete {
+            AllowDelete {
+                live: true,
+                in_git: None | Some(true),
+            } => Edit::RemoveDocument,
+            _ => Edit::AddAllowDelete,
+        },
     }
 }

@@ -95,8 +95,14 @@ const REDACTED: &str = "<redacted>";
 impl Setting {
     /// Describes one difference on `machine`.
     pub fn new(difference: Difference, machine: &TalosMachine) -> Self {
-        let (title, state) = (difference.title, difference.state);
-        let (wanted, found) = (difference.wanted, difference.found);
+        let Difference {
+            title,
+            wanted,
+            found,
+            state,
+            adopted,
+            ..
+        } = difference;
         let awaits_staging = state == EntryState::Staged
             && machine
                 .pending_boot_changes()
@@ -113,7 +119,7 @@ impl Setting {
         };
         Self {
             key: title,
-            adopted: difference.adopted,
+            adopted,
             held: held.map(|held| held.message.clone()),
             state: match state {
                 EntryState::Conflict => State::Conflict,
@@ -164,8 +170,10 @@ impl<'a> Report<'a> {
     pub fn add_left_behind(&mut self, machine: &'a TalosMachine) {
         let name = name_of(&machine.metadata);
         for left in left_behind(machine) {
-            let key = ichor_machine_config::title(&left.map, &left.key);
-            let value = shown(&left.map, &left.key, &left.value);
+            let (key, value) = (
+                ichor_machine_config::title(&left.map, &left.key),
+                shown(&left.map, &left.key, &left.value),
+            );
             match self
                 .left_behind
                 .iter_mut()

@@ -87,10 +87,10 @@ fn describe(machine: &TalosMachine, drain: Option<&DrainStatus>, format: &Format
     }
     let mut pods: Vec<&DrainPodStatus> = drain.pods.iter().collect();
     // Blocked pods come first, and terminating pods last.
-    pods.sort_by_key(|pod| {
-        pod.budget
-            .is_none()
-            .then_some(pod.reason == Reason::Terminating)
+    pods.sort_by_key(|pod| match (&pod.budget, pod.reason) {
+        (Some(_), _) => 0,
+        (None, Reason::Terminating) => 2,
+        (None, _) => 1,
     });
     let mut table = Table::new(["NAMESPACE", "POD", "WHY", "BUDGET", "SINCE", "MESSAGE"]);
     for pod in pods {

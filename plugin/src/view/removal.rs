@@ -117,6 +117,7 @@ fn steps(removal: &RemovalStatus, clock: Clock) -> Vec<String> {
 
 /// Renders one machine's state, the progress of its removal, and the next step.
 pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<String> {
+    let clock = format.clock;
     if !machine.is_being_deleted()
         && let Some(matter) = of_an_operation(machine, group)
             .map(|step| findings::unreported_by(&step, machine, group).unwrap_or(step))
@@ -159,12 +160,14 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
         lines.push(format!("Configuration: {}", matter.wait.message));
     }
     lines.push(place(machine, group));
+    let status = machine.status.as_ref();
     if machine.is_being_deleted() {
-        if let Some(removal) = machine.removal() {
+        if let Some(removal) = status.and_then(|s| s.removal.as_ref()) {
+            let table = steps(removal, clock);
             // In a log, each step already has its line.
-            if !removal.steps.is_empty() && !format.is_log() {
+            if !table.is_empty() && !format.is_log() {
                 lines.push(String::new());
-                lines.extend(steps(removal, format.clock));
+                lines.extend(table);
             }
             if let Some(by) = &removal.last_worker_waived_by {
                 lines.push(format!(
@@ -187,7 +190,7 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
         if let Some(found) = machine.drain_under_way().filter(|d| d.remaining > 0) {
             lines.push(format!("Drain: {}", drain::totals(found)));
         }
-        if let Some(intent) = machine.intent() {
+        if let Some(intent) = status.and_then(|s| s.intent.as_ref()) {
             lines.push(format!(
                 "{} request sent; waiting for the result.",
                 intent.step

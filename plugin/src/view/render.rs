@@ -204,8 +204,12 @@ pub fn volume_lines(volumes: &[Assessment], wide: bool) -> Vec<String> {
             group[0].message
         )
     });
-    let heading = volumes.first().map(|_| "Volumes:".to_owned());
-    heading.into_iter().chain(lines).collect()
+    volumes
+        .first()
+        .map(|_| "Volumes:".to_owned())
+        .into_iter()
+        .chain(lines)
+        .collect()
 }
 
 impl RolloutPlan {

@@ -7,7 +7,6 @@ use anstyle::AnsiColor;
 use ichor_api::cluster::{EtcdStatus, RoleCounts};
 use ichor_api::conditions::{
     BlockedReason, ClusterReason, READY, REMOVAL, SCHEDULABLE, SchedulableReason, TRANSITIONING,
-    TRIAL_UNHEALTHY,
 };
 use ichor_api::operation::NodeAction;
 use ichor_api::upgrade::Component;
@@ -202,10 +201,11 @@ fn transition_line(cluster: &TalosCluster, clock: Clock) -> String {
 
 /// Renders the cluster details that help with troubleshooting.
 fn details(group: &Group<'_>, cluster: &TalosCluster, clock: Clock) -> Vec<String> {
+    let status = cluster.status.as_ref();
     let control_planes = counts(group, MachineRole::ControlPlane);
     let workers = counts(group, MachineRole::Worker);
-    let etcd = etcd_line(group.etcd(), clock);
-    let lock = lock_line(group.status().and_then(|s| s.lock.as_ref()), clock);
+    let etcd = etcd_line(status.and_then(|s| s.etcd.as_ref()), clock);
+    let lock = lock_line(status.and_then(|s| s.lock.as_ref()), clock);
     vec![
         format!("Control planes:  {control_planes}"),
         format!("Workers:         {workers}"),
@@ -353,8 +353,11 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
         && !group.machines.iter().any(|m| is_ready(m))
         && group.machines.iter().any(is_unchecked);
     if cluster.status.is_none() || is_adopting {
-        let rest = ": waiting for the agent's first report.";
-        return told(AnsiColor::Yellow, "new", rest);
+        return told(
+            AnsiColor::Yellow,
+            "new",
+            ": waiting for the agent's first report.",
+        );
     }
     if reachability::is_site_cut_off(group) {
         let rest = ": the agent cannot reach any machine, so the state of etcd is unknown.";
@@ -394,9 +397,15 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
         told(AnsiColor::Yellow, "waiting", &rest)
     } else if let Some(activity) = activity(group) {
         told(AnsiColor::Green, &activity, &quorum)
-    } else if let Some(machine) = group.machines.iter().find(|m| m.is(TRIAL_UNHEALTHY)) {
-        let machine = name_of(&machine.metadata);
-        let rest = format!(": {machine} has not passed its checks{quorum}");
+    } else if let Some(machine) = group
+        .machines
+        .iter()
+        .find(|m| m.is(ichor_api::conditions::TRIAL_UNHEALTHY))
+    {
+        let rest = format!(
+            ": {} has not passed its checks{quorum}",
+            name_of(&machine.metadata)
+        );
         told(AnsiColor::Yellow, "trying a patch", &rest)
     } else {
         let rollout = unfinished_rollout(group, format.clock).unwrap_or_default();
@@ -407,8 +416,11 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
 /// Mentions a rollout while none of its machines is in flight.
 fn unfinished_rollout(group: &Group<'_>, clock: Clock) -> Option<String> {
     let operation = group.rollouts().next()?;
-    let change = group.change_of(operation, clock.now)?;
-    let state = change.state.as_str().to_lowercase();
+    let state = group
+        .change_of(operation, clock.now)?
+        .state
+        .as_str()
+        .to_lowercase();
     Some(format!("; {} {state}", action(operation)))
 }
 

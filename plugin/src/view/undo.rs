@@ -129,9 +129,10 @@ impl Preview<'_> {
             )
         }));
         if !spec.following.is_empty() {
+            let names: Vec<_> = spec.following.iter().map(String::as_str).collect();
             lines.push(format!(
                 "The agent then installs the earlier target on {}, with a reboot.",
-                spec.following.join(", ")
+                names.join(", ")
             ));
         }
         if undo.talos.is_some() || undo.kubernetes.is_some() {
@@ -191,7 +192,7 @@ impl Preview<'_> {
         };
         let mut titles: Vec<_> = since.filter(stays).map(title).collect();
         titles.dedup();
-
+        let titles: Vec<_> = titles.iter().map(String::as_str).collect();
         (!titles.is_empty() && !change.name.is_empty())
             .then(|| format!("These later changes stay: {}.", abridged(&titles, 5)))
     }
@@ -205,11 +206,14 @@ fn stay(stay: &Stay) -> String {
         StayCause::NoPreviousImage => "its earlier image is no longer recorded",
         StayCause::JoinedLater => "it joined with that image, and has no earlier one",
     };
-    let kept = match stay.component {
-        Component::Talos => "Talos image",
-        Component::Kubernetes => "Kubernetes version",
-    };
-    format!("{} keeps its {kept} as it is, because {cause}.", stay.name)
+    format!(
+        "{} keeps its {} as it is, because {cause}.",
+        stay.name,
+        match stay.component {
+            Component::Talos => "Talos image",
+            Component::Kubernetes => "Kubernetes version",
+        }
+    )
 }
 
 fn installers(all: &[InstallerChoice]) -> Vec<String> {

@@ -41,8 +41,6 @@ impl Preview {
         }
         let extensions = self.extensions.as_deref();
         steps.extend(plan.hops.iter().map(|hop| step(hop, extensions, shown)));
-        let (step_count, reboots) = (count(steps.len(), "step"), count(self.reboots, "reboot"));
-        let size = format!("{step_count}, with {reboots}");
         let mut lines = vec![if plan.talos_is_independent && self.holds.is_empty() {
             format!(
                 "The upgrade of {name} is blocked after its Talos patch release, which is installed first."
@@ -56,18 +54,35 @@ impl Preview {
         } else if !self.obstacles.is_empty() {
             format!("The upgrade of {name} cannot finish until these problems are fixed:")
         } else if !self.waits.is_empty() {
-            format!("The upgrade of {name} has {size}, and cannot start yet:")
+            format!(
+                "The upgrade of {name} has {}, with {}, and cannot start yet:",
+                count(steps.len(), "step"),
+                count(self.reboots, "reboot")
+            )
         } else {
-            format!("{name} can be upgraded in {size}.")
+            format!(
+                "{name} can be upgraded in {}, with {}.",
+                count(steps.len(), "step"),
+                count(self.reboots, "reboot")
+            )
         }];
         let is_new = |wait: &&Obstacle| {
             is_failure(wait) || self.obstacles.iter().all(|o| o.reason != wait.reason)
         };
-        let waits = self.waits.iter().filter(is_new);
-        let obstacles = self.obstacles.iter().chain(waits);
-        let obstacles = obstacles.map(|o| format!("{}: {}", o.reason, o.message));
-        let blockers = plan.blockers.iter().map(|b| format!("{}: {b}", b.reason));
-        for causes in [blockers.collect(), self.holds.clone(), obstacles.collect()] {
+        let obstacles = self
+            .obstacles
+            .iter()
+            .chain(self.waits.iter().filter(is_new));
+        for causes in [
+            plan.blockers
+                .iter()
+                .map(|b| format!("{}: {b}", b.reason))
+                .collect::<Vec<_>>(),
+            self.holds.clone(),
+            obstacles
+                .map(|o| format!("{}: {}", o.reason, o.message))
+                .collect::<Vec<_>>(),
+        ] {
             lines.extend(causes.iter().take(shown).map(|cause| format!("  {cause}")));
             if let more @ 1.. = causes.len().saturating_sub(shown) {
                 lines.push(format!(

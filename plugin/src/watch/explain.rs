@@ -61,10 +61,16 @@ impl Topic {
             causes.extend(explained.iter().map(|(f, _)| (f.cause(), f.bare_cause())));
             why::paragraphs(explained, format)
         };
-        let (namespace, name) = (&session.namespace, &self.cluster);
-        let paragraphs = cluster(session, namespace, name, format, is_shown, render);
-        let lines = Box::pin(paragraphs)
-            .await
+        let paragraphs = Box::pin(cluster(
+            session,
+            &session.namespace,
+            &self.cluster,
+            format,
+            is_shown,
+            render,
+        ))
+        .await;
+        let lines = paragraphs
             .into_iter()
             .flat_map(|lines| std::iter::once(String::new()).chain(lines))
             .collect();

@@ -59,13 +59,17 @@ pub async fn follow(
 /// Waits until the cluster's status lists the machine's etcd member, which later commands rely on.
 async fn is_counted(session: &Session, machine: &TalosMachine) {
     let (name, cluster) = (&machine.metadata.name, &machine.spec.cluster_ref.name);
-    let member = async || {
-        let status = resources::cluster(session, cluster).await?.status;
-        let etcd = status.and_then(|status| status.etcd);
-        let mut members = etcd.into_iter().flat_map(|etcd| etcd.members);
-        Ok(members.find(|member| member.machine == *name && member.healthy))
-    };
-    let _ = wait::until(Duration::from_millis(500), Duration::from_secs(30), member).await;
+    let _ = wait::until(
+        Duration::from_millis(500),
+        Duration::from_secs(30),
+        async || {
+            let status = resources::cluster(session, cluster).await?.status;
+            let etcd = status.and_then(|status| status.etcd);
+            let mut members = etcd.into_iter().flat_map(|etcd| etcd.members);
+            Ok(members.find(|member| member.machine == *name && member.healthy))
+        },
+    )
+    .await;
 }
 
 /// The line to show, and the exit code once the watch ends. `None` if the status has no news.

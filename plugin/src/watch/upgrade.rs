@@ -34,14 +34,16 @@ pub async fn run(
         display: Display::new(Pace::of(&history.changes)),
         last: None,
     };
-    let objects = Objects {
-        machines,
-        ..Objects::default()
-    };
-    let watch = Watch::new(session, objects)
-        .required::<TalosCluster>(Select::Name(name))
-        .required::<TalosOperation>(Select::Cluster(name))
-        .optional::<TalosMachine>(Select::Cluster(name));
+    let watch = Watch::new(
+        session,
+        Objects {
+            machines,
+            ..Objects::default()
+        },
+    )
+    .required::<TalosCluster>(Select::Name(name))
+    .required::<TalosOperation>(Select::Cluster(name))
+    .optional::<TalosMachine>(Select::Cluster(name));
     let mut has_seen_versions = false;
     let followed = watch.follow(io, |store, format| {
         let Some(cluster) = store.objects.clusters.first() else {

@@ -110,8 +110,13 @@ pub async fn operation(session: &Session, name: &str, io: &mut Io<'_>) -> Result
     let read = || resources::operation(reader, name);
     let has_reacted = async || Ok((read().await?.phase() != OperationPhase::Paused).then_some(()));
     wait::until(Duration::from_millis(500), REACTION * 2, has_reacted).await?;
-    let mut latest = read().await?;
-    Box::pin(super::operation::follow(session, &mut latest, None, io)).await
+    Box::pin(super::operation::follow(
+        session,
+        &mut read().await?,
+        None,
+        io,
+    ))
+    .await
 }
 
 async fn patch(session: &Session, cluster: &str, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
@@ -128,8 +133,12 @@ async fn patch(session: &Session, cluster: &str, name: &str, io: &mut Io<'_>) ->
     let followed = watch.follow(io, |store, format| {
         let group = store.objects.cluster(Some(cluster));
         let summary = group.patch(name).map(PatchSummary::of);
-        let now = format.clock.now;
-        let all = history::update(&mut seen, &group, Some(summary.as_slice()), now);
+        let all = history::update(
+            &mut seen,
+            &group,
+            Some(summary.as_slice()),
+            format.clock.now,
+        );
         let Some(Change { record, state, .. }) = all.into_iter().rfind(|c| c.record.is_patch())
         else {
             return Frame::lines([format!("The agent does not apply patch {name}.")])

@@ -121,9 +121,13 @@ impl Operate<'_> {
         };
         let plans = Box::pin(plans).await;
         let mut lines = render::warnings(&verb(self.action), plans.as_deref());
-        let each = plans.iter().flatten();
-        lines.extend(each.clone().find_map(|plan| self.override_advice(plan)));
-        let mut pods = each.flat_map(|plan| &plan.pods);
+        lines.extend(
+            plans
+                .iter()
+                .flatten()
+                .find_map(|plan| self.override_advice(plan)),
+        );
+        let mut pods = plans.iter().flatten().flat_map(|plan| &plan.pods);
         if pods.any(|pod| pod.blocked_by.is_some()) {
             lines.push(
                 "While a drain is blocked, its Node stays cordoned and other work on the cluster is delayed."
@@ -165,8 +169,11 @@ impl Operate<'_> {
             lines.extend(self.quorum_advice().await.map(str::to_owned));
         }
         lines.push(self.queue_advice());
-        let reasons = Vec::from_iter(reason(&operation));
-        Err(Error::blocked(false, reasons, lines.join("\n")))
+        Err(Error::blocked(
+            false,
+            Vec::from_iter(reason(&operation)),
+            lines.join("\n"),
+        ))
     }
 
     /// Deletes exactly this version, so that an operation that has since started is left alone.

@@ -18,9 +18,13 @@ pub struct Fleet<'c> {
 
 impl<'c> Fleet<'c> {
     pub async fn read(session: &Session, cluster: &'c TalosCluster) -> Option<Self> {
-        let (namespace, name) = (namespace_of(&cluster.metadata), name_of(&cluster.metadata));
-        let machines = resources::machines(session, Some(namespace), Some(name));
-        let machines = machines.await.ok()?;
+        let machines = resources::machines(
+            session,
+            Some(namespace_of(&cluster.metadata)),
+            Some(name_of(&cluster.metadata)),
+        )
+        .await
+        .ok()?;
         Some(Self { cluster, machines })
     }
 
@@ -41,10 +45,12 @@ impl<'c> Fleet<'c> {
             "TalosConfigPatch" => Some(patch(&serde_json::from_value(object.clone()).ok()?)),
             "TalosMachine" if object.is_null() => Some("Removed".to_owned()),
             "TalosMachine" => Some(status::state(&serde_json::from_value(object.clone()).ok()?)),
-            "TalosOperation" => {
-                let operation: TalosOperation = serde_json::from_value(object.clone()).ok()?;
-                Some(format!("{:?}", operation.phase()))
-            }
+            "TalosOperation" => Some(format!(
+                "{:?}",
+                serde_json::from_value::<TalosOperation>(object.clone())
+                    .ok()?
+                    .phase()
+            )),
             _ => self.upgrade(record),
         }
     }
@@ -73,10 +79,18 @@ impl<'c> Fleet<'c> {
             return Some(blocker.reason.to_string());
         }
         let approved = self.machines.iter().filter(|machine| machine.spec.approved);
-        let pending = plan.hops.iter().flat_map(|hop| &hop.machines);
-        let is_done = |m: &&TalosMachine| pending.clone().all(|p| p.name != name_of(&m.metadata));
-        let done = approved.clone().filter(is_done).count();
-        Some(format!("{done}/{}", approved.count()))
+        let is_done = |machine: &&TalosMachine| {
+            !plan
+                .hops
+                .iter()
+                .flat_map(|hop| &hop.machines)
+                .any(|m| m.name == name_of(&machine.metadata))
+        };
+        Some(format!(
+            "{}/{}",
+            approved.clone().filter(is_done).count(),
+            approved.count()
+        ))
     }
 }
 

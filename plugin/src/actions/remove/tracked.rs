@@ -87,9 +87,11 @@ impl Remove<'_> {
             WritePlan::Override { then, .. } => {
                 run.check_permissions().await?;
                 if run.warn_of_imminent_revert(io) || !confirmed {
-                    let warning =
-                        format!("{what} {fate} immediately, without waiting for a review in Git.");
-                    self.confirm(io, &warning, &self.name)?;
+                    self.confirm(
+                        io,
+                        &format!("{what} {fate} immediately, without waiting for a review in Git."),
+                        &self.name,
+                    )?;
                 }
                 let deleting = async {
                     match self.mark_and_delete(machine.clone(), io).await {
@@ -141,10 +143,14 @@ impl Remove<'_> {
         if gated.offer_override(&ended, io).await {
             return Box::pin(self.decided(machine, gated, confirmed, io)).await;
         }
-        if ended.is_ok_and(|finished| finished.written == Written::Override)
-            && let failed @ 1.. = self.follow(&machine, io).await?
-        {
-            return Ok(failed);
+        let begun = matches!(&ended, Ok(finished) if finished.written == Written::Override);
+        if begun {
+            let followed = self.follow(&machine, io).await?;
+            return Ok(if followed == exit::DONE {
+                code
+            } else {
+                followed
+            });
         }
         Ok(code)
     }

@@ -285,8 +285,10 @@ impl Run<'_> {
         let proposed = match (before.map(decode), self.live) {
             (Some(None), _) | (None, None) => None,
             (Some(Some(mut patch)), _) => {
-                let namespace = &scene.cluster.metadata.namespace;
-                patch.metadata.namespace.clone_from(namespace);
+                patch
+                    .metadata
+                    .namespace
+                    .clone_from(&scene.cluster.metadata.namespace);
                 Some(ParsedPatch::new(patch))
             }
             (None, Some(live)) => {
@@ -298,12 +300,15 @@ impl Run<'_> {
                 Some(deleted)
             }
         };
-        let effect = match (before, past.is_some_and(|past| past.after.is_none())) {
-            (None, _) => "is new, and will be deleted",
-            (_, true) => "will be restored",
-            (_, false) => "will return to its state before that commit",
-        };
-        io.out_lines([format!("TalosConfigPatch {name} {effect}.")]);
+        io.out_lines([
+            match (before, past.is_some_and(|own| own.after.is_none())) {
+                (None, _) => format!("TalosConfigPatch {name} is new, and will be deleted."),
+                (_, true) => format!("TalosConfigPatch {name} will be restored."),
+                (_, false) => {
+                    format!("TalosConfigPatch {name} will return to its state before that commit.")
+                }
+            },
+        ]);
         io.out_lines(past.map(restored_lines).unwrap_or_default());
         let is_hidden = before.is_some() && past.is_some_and(is_opaque);
         if let Some(proposed) = proposed.filter(|own| !is_hidden || own.entries.is_ok()) {
@@ -314,8 +319,12 @@ impl Run<'_> {
                     ..plan::Patch::default()
                 },
             });
-            let stored = patch::parse(scene.patches.clone(), std::slice::from_ref(&scene.cluster));
-            predict(&mut report, vec![proposed], stored, &scene.machines);
+            predict(
+                &mut report,
+                vec![proposed],
+                patch::parse(scene.patches.clone(), std::slice::from_ref(&scene.cluster)),
+                &scene.machines,
+            );
         }
         let dropped = report.paths(|own| own.action == plan::Action::Remove);
         if !dropped.is_empty() {
@@ -413,8 +422,13 @@ impl Run<'_> {
                 "for a patch, --ignore-checks requires --override",
             ));
         }
-        let (confirmed, names) = (self.session.with_consent(), [self.name.to_owned()]);
-        let mut start = WithPatch::prepare(&confirmed, self.name, &names, io).await?;
+        let mut start = WithPatch::prepare(
+            &self.session.with_consent(),
+            self.name,
+            &[self.name.to_owned()],
+            io,
+        )
+        .await?;
         if ignore_checks {
             io.out_lines(start.ignore_checks());
         }
@@ -426,7 +440,10 @@ impl Run<'_> {
             return Ok(exit::DONE);
         }
         let before = past.and_then(|past| past.before.as_ref());
-        let (session, live) = (self.session, serde_json::json!(self.live));
+        let live = self
+            .live
+            .map(|own| serde_json::json!(own))
+            .unwrap_or_default();
         let is_restored = |object: &Value| match before {
             None => object.is_null(),
             Some(_) if past.is_some_and(is_opaque) => {
@@ -435,15 +452,25 @@ impl Run<'_> {
             }
             Some(before) => spec_of(Some(object)) == spec_of(Some(before)),
         };
-        wait::for_sync(session, Action::UpdatePatch, self.name, is_restored, io).await?;
+        wait::for_sync(
+            self.session,
+            Action::UpdatePatch,
+            self.name,
+            is_restored,
+            io,
+        )
+        .await?;
         work::patches(self.session, self.scene.name(), [self.name], io).await
     }
 
     /// Whether `undo --override` has created the patch, and no sync has changed it since.
     fn is_recreated(&self) -> bool {
-        let unedited = self.live.filter(|patch| is_unedited(patch));
-        let annotations = unedited.and_then(|patch| patch.metadata.annotations.as_ref());
-        annotations.is_some_and(|all| all.contains_key(names::UNDOES))
+        let mut annotations = self
+            .live
+            .filter(|own| is_unedited(own))
+            .into_iter()
+            .flat_map(|own| &own.metadata.annotations);
+        annotations.any(|own| own.contains_key(names::UNDOES))
     }
 }
 

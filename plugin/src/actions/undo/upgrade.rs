@@ -62,17 +62,23 @@ pub async fn run(
     let spec = run.spec(&mut undo)?;
     let (mut requests, changes) = (Requests::new(scene, &undo, change), fields(&spec));
     let summary = format!("Undo {}", chosen.title());
-    let base = match (&spec.installers, &spec.pins) {
-        (Some(_), _) => Some(installers(scene.cluster.installers())),
-        (None, Some(_)) => Some(pins(&scene.cluster.spec.talos.pins)),
-        (None, None) => None,
-    };
+    let base = spec
+        .installers
+        .as_ref()
+        .map(|_| installers(scene.cluster.installers()));
+    let base = base.or(spec
+        .pins
+        .as_ref()
+        .map(|_| pins(&scene.cluster.spec.talos.pins)));
     let (confirmed, fields, base) = (session.with_consent(), &changes[..], base.as_ref());
-    let call = Call::Upgrade(Targets { fields, base });
     let write = GatedWrite {
         summary: &summary,
         is_undo: true,
-        ..GatedWrite::new(&confirmed, call, scene.name())
+        ..GatedWrite::new(
+            &confirmed,
+            Call::Upgrade(Targets { fields, base }),
+            scene.name(),
+        )
     };
     let is_idle = requests.is_empty() && changes.is_empty();
     let preview = Preview {
@@ -92,8 +98,11 @@ pub async fn run(
             earlier.command(scene),
         );
     }
-    let canceled = requests.canceled.iter().map(|o| name_of(&o.metadata));
-    let canceled = canceled.map(str::to_owned).collect();
+    let canceled = requests
+        .canceled
+        .iter()
+        .map(|o| name_of(&o.metadata).to_owned())
+        .collect();
     let mut done = Done::default();
     if is_idle {
         let notice = if spec.following.is_empty() {
@@ -109,12 +118,14 @@ pub async fn run(
         let ignored =
             rollback::ignored_checks(session, &scene.cluster, options.ignore_checks, io).await?;
         if let Some((request, machines)) = requests.first_rollback() {
-            let (targets, waived) = (
+            Box::pin(rollback::warn_of_waits(
+                session,
+                request.clone(),
                 (&scene.cluster, machines),
-                (&ignored, &requests.canceled[..]),
-            );
-            let warn = rollback::warn_of_waits(session, request.clone(), targets, waived, io);
-            Box::pin(warn).await;
+                (&ignored, &requests.canceled),
+                io,
+            ))
+            .await;
         }
         scene.confirm(session, &chosen.title(), io)?;
         if session.needs_consent() {
@@ -197,8 +208,11 @@ impl Run<'_> {
 
     /// A refusal must not leave the upgrade spreading.
     fn pause_first(&self, error: Error) -> Error {
-        let is_upgrade = |o: &&TalosOperation| o.spec.upgrade.is_some() && o.undoes().is_none();
-        let mut all = self.scene.operations.iter().filter(is_upgrade);
+        let mut all = self
+            .scene
+            .operations
+            .iter()
+            .filter(|o| o.spec.upgrade.is_some() && o.undoes().is_none());
         match all.find(|o| is_active_rollout(o) && !is_paused_by_user(o)) {
             Some(running) => error.first_hint(
                 "The upgrade continues. To stop it before the next machine:",
@@ -287,9 +301,15 @@ impl Run<'_> {
         for upgrade in &late.canceled {
             resources::delete(session, upgrade).await?;
         }
-        for request in &requests.returns {
-            let ignore = rollback::ignore(session, &scene.cluster, &request.operation, ignored, io);
-            Box::pin(ignore).await?;
+        for own in &requests.returns {
+            Box::pin(rollback::ignore(
+                session,
+                &scene.cluster,
+                &own.operation,
+                ignored,
+                io,
+            ))
+            .await?;
         }
         Ok(())
     }
@@ -305,17 +325,20 @@ impl Run<'_> {
                 return Ok(requests.canceled.iter().all(is_gone).then_some(()));
             }
             let cluster = resources::cluster(session, self.scene.name()).await?;
-            let mut uids = requests
-                .returns
-                .iter()
-                .map(|r| r.operation.metadata.uid.as_ref());
-            let is_recorded = |uid| {
+            let recorded = || {
                 cluster
                     .upgrade_history()
                     .iter()
-                    .any(|r| Some(&r.uid) == uid)
+                    .map(|record| Some(&record.uid))
             };
-            Ok((cluster.status.is_none() || uids.all(is_recorded)).then_some(()))
+            let mut all = requests
+                .returns
+                .iter()
+                .map(|own| own.operation.metadata.uid.as_ref());
+            Ok(
+                (cluster.status.is_none() || all.all(|uid| recorded().any(|own| own == uid)))
+                    .then_some(()),
+            )
         };
         wait::until(Duration::from_millis(250), REACTION, has_stopped)
             .await

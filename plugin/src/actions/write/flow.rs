@@ -256,8 +256,11 @@ impl<'a> Run<'a> {
 
     fn decide(&self) -> WritePlan {
         let gated = self.gated;
-        let (action, consent) = (gated.action(), self.consent_in_git);
-        plan_write(&self.gathered.snapshot(action, consent, gated.overridden))
+        plan_write(
+            &self
+                .gathered
+                .snapshot(gated.action(), self.consent_in_git, gated.overridden),
+        )
     }
 
     fn words(&self) -> Words {
@@ -286,8 +289,10 @@ impl<'a> Run<'a> {
     /// The result of the write itself, before anything is proposed.
     pub fn written(&self, written: Written) -> Finished {
         let (gated, actor) = (self.gated, self.actor.clone());
-        let action = gated.action().audit(written == Written::Override);
-        let kind = gated.action().kind();
+        let (action, kind) = (
+            gated.action().audit(written == Written::Override),
+            gated.action().kind(),
+        );
         Finished {
             record: AuditRecord::new(gated.session, actor, &action, kind, gated.name),
             written,
@@ -340,8 +345,10 @@ impl<'a> Run<'a> {
                 "If the manifest was already deleted from Git, add --override to remove the machine.".clone_into(&mut next);
             }
             GitError::CannotTell(_) if !self.gated.session.is_dry() => {
-                let saved = self.save(patch.as_deref(), Some(edit));
-                next = format!("{next}\n{}", saved.message);
+                next = format!(
+                    "{next}\n{}",
+                    self.save(patch.as_deref(), Some(edit)).message
+                );
             }
             _ => {}
         }

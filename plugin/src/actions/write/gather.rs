@@ -153,16 +153,21 @@ impl Gathered {
 }
 
 fn cannot_tell(read: String, error: &ReadError) -> CannotTell {
-    let cause = error.cause();
-    CannotTell { read, cause }
+    CannotTell {
+        read,
+        cause: error.cause(),
+    }
 }
 
 async fn cluster(session: &Session, object: &Value) -> Cluster {
-    let name = match object["kind"].as_str() {
-        Some("TalosCluster") => &object["metadata"]["name"],
-        _ => &object["spec"]["clusterRef"]["name"],
-    };
-    let Some(name) = name.as_str() else {
+    let Some(name) = object
+        .pointer(if object["kind"] == "TalosCluster" {
+            "/metadata/name"
+        } else {
+            "/spec/clusterRef/name"
+        })
+        .and_then(Value::as_str)
+    else {
         return Cluster::Absent;
     };
     let namespace = &session.namespace;

@@ -51,8 +51,10 @@ impl GatedWrite<'_> {
         if let Some(Err(error)) = self.start.map(|start| start.result(self.name)) {
             code = io.fail(&error);
         }
-        let failed = ended.as_ref().err();
-        let content_refused = failed.and_then(|failed| failure::content_refused(&failed.error));
+        let content_refused = match &ended {
+            Err(failed) => failure::content_refused(&failed.error),
+            Ok(_) => None,
+        };
         Ok(Ended {
             code,
 
@@ -162,7 +164,12 @@ impl GatedWrite<'_> {
             io.out_lines([format!("{object} {name:?} {said}{dry}")]);
         }
         Self::patch(finished.patch.as_deref(), io);
-        io.out_lines(finished.proposal.iter().map(|git| in_git(finished, git)));
+        io.out_lines(
+            finished
+                .proposal
+                .iter()
+                .map(|outcome| in_git(finished, outcome)),
+        );
         if let Some(notice) = &finished.record.notice {
             io.note(notice);
         }

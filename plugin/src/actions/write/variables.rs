@@ -40,8 +40,10 @@ async fn read_one(session: &Session, source: &VariableSource) -> Option<Variable
         Foreign::Found(object) if kind == "Secret" => {
             let secret: Secret = serde_json::from_value(object).ok()?;
             let data = secret.data.into_iter().flatten();
-            let decode = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-            Some(data.map(|(key, value)| (key, decode(&value.0))).collect())
+            Some(
+                data.map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned()))
+                    .collect(),
+            )
         }
         Foreign::Found(object) => {
             let config_map: ConfigMap = serde_json::from_value(object).ok()?;

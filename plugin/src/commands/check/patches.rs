@@ -40,14 +40,25 @@ struct Outcome {
 pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
     let pairs = pairs(forecast, cluster);
     // An unknown version has the stricter rules of the oldest one.
-    let revisions = cluster.old.into_iter().chain([cluster.new]);
-    let versions = revisions.map(|revision| upgrade::version(revision, Component::Talos));
-    let talos = versions.min().flatten();
-    let member = |&(old, new)| {
-        let pin = assumed::earlier_pin(cluster, (old, new));
-        assumed::member(new, pin.as_ref().or(talos.as_ref()))
-    };
-    let members: Vec<_> = cluster.machines.iter().map(member).collect();
+    let talos = cluster
+        .old
+        .into_iter()
+        .chain([cluster.new])
+        .map(|own| upgrade::version(own, Component::Talos))
+        .min()
+        .flatten();
+    let members: Vec<_> = cluster
+        .machines
+        .iter()
+        .map(|both| {
+            assumed::member(
+                both.1,
+                assumed::earlier_pin(cluster, *both)
+                    .as_ref()
+                    .or(talos.as_ref()),
+            )
+        })
+        .collect();
     // Machines with the same role and the same patches in both revisions have the same result.
     let mut classes = BTreeMap::<_, Vec<usize>>::new();
     for (position, (old, new)) in cluster.machines.iter().enumerate() {
@@ -65,28 +76,48 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
             .or_default()
             .push(position);
     }
-    let reboots = cluster.new.spec.configuration.as_ref().map(|c| c.reboots);
+    let reboots = cluster
+        .new
+        .spec
+        .configuration
+        .as_ref()
+        .map(|own| own.reboots);
     let mut outcomes = BTreeMap::<usize, Outcome>::new();
     for ((_, before, after, is_joining), positions) in &classes {
         let (old, _) = cluster.machines[positions[0]];
-        let first = &members[positions[0]];
-        let names = positions.iter().map(|at| name_of(&members[*at].metadata));
-        for (index, patch) in predict(&pairs, [before, after], old, first, &members) {
+        for (index, patch) in predict(
+            &pairs,
+            [before, after],
+            old,
+            &members[positions[0]],
+            &members,
+        ) {
             let outcome = outcomes.entry(index).or_default();
             outcome.refusals.extend(patch.refusals);
             outcome.warnings.extend(patch.warnings);
-            for change in patch.groups.into_iter().flat_map(|group| group.changes) {
-                if change.action == Action::Held {
-                    outcome.held.insert(change.path);
-                } else if change.action.is_sent() && !is_joining {
-                    let (machines, settings) =
-                        outcome.effects.entry(effect(&change, reboots)).or_default();
-                    machines.extend(names.clone().map(str::to_owned));
-                    for note in &change.notes {
-                        outcome.notes.insert(format!("{}: {note}", change.path));
-                    }
-                    settings.insert(change.path);
-                }
+            let changes = patch.groups.into_iter().flat_map(|group| group.changes);
+            let (held, changes): (Vec<_>, Vec<_>) = changes.partition(|c| c.action == Action::Held);
+            outcome
+                .held
+                .extend(held.into_iter().map(|change| change.path));
+            for change in changes
+                .into_iter()
+                .filter(|change| change.action.is_sent() && !is_joining)
+            {
+                let (machines, settings) =
+                    outcome.effects.entry(effect(&change, reboots)).or_default();
+                machines.extend(
+                    positions
+                        .iter()
+                        .map(|at| name_of(&members[*at].metadata).to_owned()),
+                );
+                outcome.notes.extend(
+                    change
+                        .notes
+                        .iter()
+                        .map(|note| format!("{}: {note}", change.path)),
+                );
+                settings.insert(change.path);
             }
         }
     }
@@ -100,7 +131,12 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
         });
         if is_idle && forecast.predicts(cluster) && !members.is_empty() {
             let message = "the patch changes no running machine in the input. Its target matches none, or other patches set the same entries";
-            forecast.find(Severity::Warning, pair.key, "/spec/target", message);
+            forecast.find(
+                Severity::Warning,
+                pair.key,
+                "/spec/target",
+                message.to_owned(),
+            );
         }
     }
     for (index, outcome) in outcomes {
@@ -108,11 +144,17 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
     }
     if forecast.predicts(cluster) {
         for pair in pairs.iter().filter(|pair| pair.is_edited) {
-            let is_broken =
-                |p: &ParsedPatch| p.entries.is_err() && p.patch.spec.patch_from.is_none();
-            let was_unreadable =
-                |old: &ParsedPatch| old.entries.is_err() || old.patch.spec.patch_from.is_some();
-            if members.is_empty() || is_broken(&pair.new) || pair.old.iter().any(was_unreadable) {
+            let is_unusable = [&pair.new]
+                .into_iter()
+                .chain(&pair.old)
+                .any(|own| own.entries.is_err() && own.patch.spec.patch_from.is_none());
+            if members.is_empty()
+                || is_unusable
+                || pair
+                    .old
+                    .iter()
+                    .any(|old| old.patch.spec.patch_from.is_some())
+            {
                 forecast.unknown(pair.key, "whether the change restarts or reboots machines, because the input lacks the machines or a readable patch");
             }
         }

@@ -231,17 +231,22 @@ fn warn_of_lowering(
     let result = format!(
         "Ichor does not downgrade {component} to {to}, and starts no upgrade while a machine runs {from}"
     );
-    let (next, command) = if component == Component::Kubernetes && to.minor() < from.minor() {
-        (
-            "Such a machine cannot return to an earlier minor version. To see what the machines run",
-            "kubectl ichor status",
-        )
-    } else {
-        (
-            "To return such machines, run this after the merge",
-            "kubectl ichor undo",
-        )
-    };
-    let (message, command) = (format!("{result}. {next}"), Command::new(command));
-    forecast.advise(cluster.key, &field(component), message, command);
+    if component == Component::Kubernetes && to.minor() < from.minor() {
+        let message = format!(
+            "{result}. Such a machine cannot return to an earlier minor version. To see what the machines run"
+        );
+        return forecast.advise(
+            cluster.key,
+            &field(component),
+            message,
+            Command::new("kubectl ichor status"),
+        );
+    }
+    let message = format!("{result}. To return such machines, run this after the merge");
+    forecast.advise(
+        cluster.key,
+        &field(component),
+        message,
+        Command::new("kubectl ichor undo"),
+    );
 }

@@ -89,12 +89,19 @@ fn clean_directory(
             .collect::<Result<Vec<_>, std::io::Error>>()
     });
     let mut paths = paths.map_err(|error| unreadable(input, error))?;
-    paths.retain(|path| path.is_file() && path.extension() == Some("yaml".as_ref()));
+    paths.retain(|path| {
+        path.is_file()
+            && path
+                .extension()
+                .is_some_and(|extension| extension == "yaml")
+    });
     paths.sort();
     let mut files = Vec::new();
     for path in paths {
-        let name = path.file_name().unwrap_or_default();
-        let text = files::read(&path, io)?.text;
+        let (name, text) = (
+            path.file_name().unwrap_or_default(),
+            files::read(&path, io)?.text,
+        );
         if text.contains("ENC[") {
             return Err(unreadable(&path, "the file is encrypted. Decrypt it first"));
         }

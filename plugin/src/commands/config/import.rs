@@ -143,17 +143,17 @@ pub fn run(
             list("Differences from the machine configurations:", changes, io);
         }
     })?;
-    let has_secrets = !manifests.secrets.is_empty();
-    if has_secrets
-        && args.secrets_file.is_none()
-        && (args.rendered.is_some() || directory.is_some())
-    {
-        let rule = match args.rendered {
-            Some(_) => "--rendered does not print",
-            None => "must stay outside the directory",
-        };
-        let cause = format!("some settings may contain credentials, which {rule}");
-        return Err(failure(&cause, "Add --secrets-file FILE."));
+    if args.rendered.is_some() && args.secrets_file.is_none() && !manifests.secrets.is_empty() {
+        return Err(failure(
+            "some settings may contain credentials, which --rendered does not print",
+            "Add --secrets-file FILE.",
+        ));
+    }
+    if directory.is_some() && args.secrets_file.is_none() && !manifests.secrets.is_empty() {
+        return Err(failure(
+            "some settings may contain credentials, which must stay outside the directory",
+            "Add --secrets-file FILE.",
+        ));
     }
     if let Some(checked) = manifests.checked {
         io.note(&format!(
@@ -161,12 +161,16 @@ pub fn run(
             count(checked, "machine configuration")
         ));
     }
-    let files = match &directory {
+    let Files {
+        new: files,
+        replaced,
+    } = match &directory {
         Some(directory) => directory.files(&mut manifests)?,
         None => Files::default(),
     };
-    write_files(&mut manifests, &files.new, args, io)?;
-    if let Some((path, text)) = files.replaced {
+    let has_secrets = !manifests.secrets.is_empty();
+    write_files(&mut manifests, &files, args, io)?;
+    if let Some((path, text)) = replaced {
         std::fs::write(&path, text).map_err(|cause| {
             let what = format!(
                 "the patches were written, but {} is unchanged: {cause}",
@@ -182,7 +186,7 @@ pub fn run(
     );
     if let Some(directory) = &directory {
         let secrets = args.secrets_file.as_deref().filter(|_| has_secrets);
-        directory.report(&manifests, &files.new, secrets, io)?;
+        directory.report(&manifests, &files, secrets, io)?;
         return Ok(exit::DONE);
     }
     print(manifests, io)?;
@@ -231,8 +235,14 @@ fn list(heading: &str, lines: impl IntoIterator<Item = impl AsRef<str>>, io: &mu
 
 fn report(conversion: &Conversion<'_>, io: &mut Io<'_>) {
     let unmanaged = conversion.unmanaged().iter().map(|(advice, fields)| {
-        let fields: Vec<_> = fields.iter().map(String::as_str).collect();
-        format!("{}: {advice}", fields.join(", "))
+        format!(
+            "{}: {advice}",
+            fields
+                .iter()
+                .map(String::as_str)
+                .collect::<Vec<_>>()
+                .join(", ")
+        )
     });
     list("Left out, and unchanged on the machines:", unmanaged, io);
     list("Cannot be imported:", conversion.omitted(), io);

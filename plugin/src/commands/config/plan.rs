@@ -45,17 +45,29 @@ pub async fn run(session: &Session, args: &ConfigPlanArgs, io: &mut Io<'_>) -> R
     };
     for proposed in &all {
         let name = &proposed.patch.spec.cluster_ref.name;
-        let Some(cluster) = clusters.iter().find(|c| name_of(&c.metadata) == name) else {
-            let object = format!("TalosCluster {}", ichor_text::printable(name));
-            return Err(resources::not_found(session, object).await);
+        let Some(cluster) = clusters
+            .iter()
+            .find(|cluster| name_of(&cluster.metadata) == name)
+        else {
+            return Err(Error::not_found(
+                format!("TalosCluster {}", ichor_text::printable(name)),
+                &session.namespace,
+            )
+            .preferring(resources::elsewhere(session, "status").await));
         };
-        let has_text = input.has_text(&proposed.patch);
-        let checked = check(proposed, has_text, cluster, &machines);
-        report.patches.push(checked);
+        report.patches.push(check(
+            proposed,
+            input.has_text(&proposed.patch),
+            cluster,
+            &machines,
+        ));
     }
     predict(&mut report, all, patch::parse(stored, &clusters), &machines);
     io.show(&report, report.lines(session.format(io).width))?;
-    let is_refused = report.patches.iter().any(|p| !p.refusals.is_empty());
+    let is_refused = report
+        .patches
+        .iter()
+        .any(|patch| !patch.refusals.is_empty());
     Ok(if is_refused {
         exit::REFUSED
     } else {

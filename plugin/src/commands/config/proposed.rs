@@ -68,15 +68,22 @@ impl Input {
         if object["kind"] == "TalosConfigPatch" {
             let patch =
                 ichor_import::decode_patch(object).map_err(|error| unreadable(path, error))?;
-            let mut earlier = self.manifests.iter();
-            if earlier.any(|other| other.metadata.name == patch.metadata.name) {
-                let cause = format!("TalosConfigPatch {name} is defined twice");
-                return Err(unreadable(path, cause));
+            if self
+                .manifests
+                .iter()
+                .any(|other| other.metadata.name == patch.metadata.name)
+            {
+                return Err(unreadable(
+                    path,
+                    format!("TalosConfigPatch {name} is defined twice"),
+                ));
             }
             self.manifests.push(patch);
         } else if ichor_manifests::is_ichor(object) {
-            let kind = object["kind"].as_str().unwrap_or_default();
-            self.not_checked.push(format!("{kind} {name}"));
+            self.not_checked.push(format!(
+                "{} {name}",
+                object["kind"].as_str().unwrap_or_default()
+            ));
         } else if object["kind"] == "Secret"
             && object["sops"].is_null()
             && let Ok(secret) = ichor_import::decode::<Secret>(object)

@@ -214,9 +214,14 @@ impl Update<'_> {
         };
         loop {
             let outcome = self.round(&mut edit, &draft, io).await;
-            // The editor failed or its file could not be read. Keep the user's edits.
-            if let Some(code) = outcome.inspect_err(|_| edit.keep(&draft, io))? {
-                return Ok(code);
+            match outcome {
+                Ok(None) => {}
+                Ok(Some(code)) => return Ok(code),
+                Err(error) => {
+                    // The editor failed or its file could not be read. Keep the user's edits.
+                    edit.keep(&draft, io);
+                    return Err(error);
+                }
             }
         }
     }
@@ -244,8 +249,10 @@ impl Update<'_> {
         }
         let spec = serde_json::from_value(edit.object["spec"].clone());
         let consent = spec.map(|spec| Consent::of(&spec)).unwrap_or_default();
-        let content = Content::read(edited.as_bytes(), &consent);
-        let content = match content.and_then(|new| new.fits(&edit.object).map(|()| new)) {
+        let content = match Content::read(edited.as_bytes(), &consent).and_then(|content| {
+            content.fits(&edit.object)?;
+            Ok(content)
+        }) {
             Ok(content) => content.made_from(&edit.live),
             Err(wrong) => {
                 io.note(&format!("error: the edited patch is invalid: {wrong}"));
@@ -258,8 +265,13 @@ impl Update<'_> {
             return Ok(Some(edit.cancelled("no changes made", draft, io)));
         }
         let ended = self.perform(&content, false, io).await;
-        let ended =
-            ended.inspect_err(|error| edit.comes_back(edited.clone(), error.to_string()))?;
+        let ended = match ended {
+            Ok(ended) => ended,
+            Err(error) => {
+                edit.comes_back(edited, error.to_string());
+                return Err(error);
+            }
+        };
         if let Some(said) = ended.content_refused {
             edit.comes_back(edited, said);
             return Ok(None);

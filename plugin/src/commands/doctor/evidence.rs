@@ -155,9 +155,12 @@ async fn tuppr(session: &Session) -> Vec<String> {
     for plural in ["talosupgrades", "kubernetesupgrades"] {
         let path = format!("/apis/tuppr.home-operations.com/v1alpha1/{plural}");
         let objects = session.list::<Object>(&path, "").await;
-        for object in objects.iter().flatten() {
-            found.push(format!("{plural}/{}", name_of(&object.metadata)));
-        }
+        found.extend(
+            objects
+                .iter()
+                .flatten()
+                .map(|o| format!("{plural}/{}", resources::name_of(&o.metadata))),
+        );
     }
     found
 }
@@ -173,8 +176,15 @@ async fn nodes(session: &Session, pods: &[Pod]) -> Vec<Node> {
         .filter_map(|pod| pod.spec.as_ref()?.node_name.as_ref())
         .collect();
     let reader = session.reader();
-    let read = join_all(names.iter().map(|name| reader.get_cluster::<Node>(name))).await;
-    read.into_iter().flatten().flatten().collect()
+    let each = names
+        .into_iter()
+        .map(|name| reader.get_cluster::<Node>(name));
+    join_all(each)
+        .await
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect()
 }
 
 /// The objects of a kind that have no status.
@@ -196,8 +206,11 @@ async fn unreported(
 async fn last_write(session: &Session, namespace: &str, name: &str) -> Option<Time> {
     let secrets: Api<Secret> = Api::namespaced(session.client(), namespace);
     let request = Request::one("get", "secrets", namespace, name);
-    let read = session.bounded(request, secrets.get_metadata(name)).await;
-    let metadata = read.ok()?.metadata;
+    let metadata = session
+        .bounded(request, secrets.get_metadata(name))
+        .await
+        .ok()?
+        .metadata;
     let writes = metadata.managed_fields.into_iter().flatten();
     writes
         .filter_map(|write| write.time)

@@ -3,7 +3,7 @@
 use ichor_api::TalosCluster;
 use ichor_api::rollout::HealthCheck;
 use k8s_openapi::api::authorization::v1::ResourceAttributes;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIResource, APIResourceList, ListMeta};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIResourceList, ListMeta};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -41,8 +41,10 @@ async fn access(session: &Session, check: &HealthCheck) -> Result<Access, Error>
         Err(error) if error.is_not_found() => return Ok(Access::NotServed),
         served => served?.resources,
     };
-    let is_kind = |r: &APIResource| r.kind == check.kind && !r.name.contains('/');
-    let Some(resource) = served.into_iter().find(is_kind) else {
+    let Some(resource) = served
+        .into_iter()
+        .find(|r| r.kind == check.kind && !r.name.contains('/'))
+    else {
         return Ok(Access::NotServed);
     };
     let namespace = check.namespace.as_deref().filter(|_| resource.namespaced);
@@ -79,8 +81,11 @@ async fn matches(
     namespace: Option<&str>,
 ) -> Result<Matches, Error> {
     let scope = namespace.map(|name| format!("/namespaces/{}", encode(name)));
-    let within = scope.as_deref().unwrap_or_default();
-    let path = format!("{api}{within}/{}", encode(resource));
+    let path = format!(
+        "{api}{}/{}",
+        scope.as_deref().unwrap_or_default(),
+        encode(resource)
+    );
     let labels = encode(check.selector.as_deref().unwrap_or_default());
     let fields = check.name.as_ref().map(|n| format!("metadata.name={n}"));
     let fields = encode(&fields.unwrap_or_default());

@@ -120,8 +120,10 @@ pub(super) async fn run(
             entries::LIMIT
         )));
     }
-    let base = upgrade::installers(old.installers());
-    let changes = [upgrade::installers(&installers)];
+    let (base, changes) = (
+        upgrade::installers(old.installers()),
+        [upgrade::installers(&installers)],
+    );
     let notes = future_machines(old.installers(), &installers);
     let mut cluster = old.clone();
     cluster.spec.upgrades.get_or_insert_default().installers = installers;
@@ -175,11 +177,16 @@ fn check_hold(session: &Session, selection: &Selection, verb: Verb<'_>) -> Resul
     };
     let is_held = |name: &String| hold.machines.is_empty() || hold.machines.contains(name);
     let plan = ichor_upgrade::plan(cluster, &selection.machines);
-    let mut hops = plan.hops.iter().filter(|h| h.component == Component::Talos);
-    let restarts = hops.any(|hop| {
-        let mut held = hop.machines.iter().filter(|m| is_held(&m.name));
-        held.any(|m| verb != Verb::Remove || m.from < hop.to || !selection.names.contains(&m.name))
-    });
+    let restarts = plan
+        .hops
+        .iter()
+        .filter(|hop| hop.component == Component::Talos)
+        .any(|hop| {
+            let mut held = hop.machines.iter().filter(|m| is_held(&m.name));
+            held.any(|m| {
+                verb != Verb::Remove || m.from < hop.to || !selection.names.contains(&m.name)
+            })
+        });
     if !restarts || !selection.names.iter().any(is_held) {
         return Ok(());
     }
@@ -234,7 +241,11 @@ fn future_machines(old: &[InstallerChoice], new: &[InstallerChoice]) -> Vec<Stri
         Some(_) => "This change applies only to the current machines. To include machines that are added later, use --role or --selector.",
         None => "Machines that are added later with the same role or labels also get this installer, including its overlay, kernel arguments and Secure Boot setting.",
     });
-    Vec::from_iter(notes.map(str::to_owned).collect::<BTreeSet<_>>())
+    notes
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Reads the schematic of each repository. `repositories` has one item for each selected machine.
@@ -384,8 +395,11 @@ impl<'m> Group<'m> {
             // Only correct a list that names an extension which the schematic lacks.
             machines.retain(|machine| {
                 let entry = selection.cluster.installer_entry(machine);
-                let mut listed = entry.iter().flat_map(|entry| &entry.extensions);
-                listed.any(|name| !contains(&self.extensions, name))
+                entry.is_some_and(|e| {
+                    e.extensions
+                        .iter()
+                        .any(|name| !contains(&self.extensions, name))
+                })
             });
             self.repository.schematic.to_owned()
         };

@@ -113,15 +113,17 @@ fn states<'m>(
         State::Missing
     };
     let mut states: BTreeMap<_, _> = listed.iter().map(|name| (current(name), absent)).collect();
-    for name in running {
+    states.extend(running.into_iter().map(|name| {
         let is_removed = is_pending && is_complete && !contains(listed, name);
-        let state = if is_removed {
-            State::Removing
-        } else {
-            State::Running
-        };
-        states.insert(current(name), state);
-    }
+        (
+            current(name),
+            if is_removed {
+                State::Removing
+            } else {
+                State::Running
+            },
+        )
+    }));
     Some(states)
 }
 

@@ -12,14 +12,23 @@ use crate::ui::table::Table;
 
 pub async fn run(session: &Session, all: bool, io: &mut Io<'_>) -> Result<u8, Error> {
     let namespace = (!all).then(|| session.namespace.clone());
-    let clusters = resources::clusters(session, namespace.as_deref(), None).await?;
+    let clusters = resources::clusters(session, namespace.as_deref(), None).await;
     let mut listed = Vec::new();
+    let clusters = clusters?;
     for cluster in &clusters {
         let mut rows = Box::pin(overrides::read(session, cluster)).await;
-        let lookup = overrides::add_pull_requests(session, session.interactive, cluster, &mut rows);
-        if let Err(why) = Box::pin(lookup).await {
-            let next = why.next();
-            io.note(&format!("Cannot look up pull requests: {why}\n{next}"));
+        let found = Box::pin(overrides::add_pull_requests(
+            session,
+            session.interactive,
+            cluster,
+            &mut rows,
+        ))
+        .await;
+        if let Err(why) = found {
+            io.note(&format!(
+                "Cannot look up pull requests: {why}\n{}",
+                why.next()
+            ));
         }
         listed.extend(rows);
     }
@@ -90,21 +99,34 @@ fn next_step(session: &Session, row: &Row, all: &[Row]) -> Option<String> {
         } else {
             "pause the sync and repeat the override:"
         };
-        let object = format!("{}/{}", row.kind, row.name);
         (
-            format!("A sync reverted {object}. Merge the change, or {how}"),
+            format!(
+                "A sync reverted {}/{}. Merge the change, or {how}",
+                row.kind, row.name
+            ),
             pause,
         )
+    } else if row.paused().next().is_none() {
+        return None;
+    } else if row.paused().any(|switch| !switch.fetches) {
+        (
+            "Once Flux has fetched a source that has the change, resume the sync:".to_owned(),
+            row.resume_commands(session),
+        )
+    } else if row.awaits_merge(all) {
+        (
+            "After the merge, resume the sync:".to_owned(),
+            row.resume_commands(session),
+        )
     } else {
-        row.paused().next()?;
-        let text = if row.paused().any(|switch| !switch.fetches) {
-            "Once Flux has fetched a source that has the change, resume the sync:"
-        } else if row.awaits_merge(all) {
-            "After the merge, resume the sync:"
-        } else {
-            "The sync is still paused. To resume it:"
-        };
-        (text.to_owned(), row.resume_commands(session))
+        (
+            "The sync is still paused. To resume it:".to_owned(),
+            row.resume_commands(session),
+        )
     };
-    Some([vec![text], commands].concat().join("\n  "))
+    Some(
+        commands
+            .iter()
+            .fold(text, |text, command| format!("{text}\n  {command}")),
+    )
 }

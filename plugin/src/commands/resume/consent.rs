@@ -53,8 +53,10 @@ async fn confirm(
     passed: &[&str],
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
-    let around = Objects::around(session, damaged).await;
-    let name = name_of(&damaged.metadata);
+    let (around, name) = (
+        Objects::around(session, damaged).await,
+        name_of(&damaged.metadata),
+    );
     let group = around.group(damaged);
     let cause = findings::damage(damaged).map_or_else(
         || format!("{name} has not recovered since its restart"),

@@ -88,8 +88,11 @@ pub async fn run(
 
 /// A worker outside the rollout affects it too, because it counts towards `maxUnavailable`.
 fn affects(machine: &TalosMachine, operation: &TalosOperation) -> bool {
-    let reboot = operation.spec.reboot.as_ref();
-    let is_target = reboot.is_some_and(|reboot| reboot.target.includes(machine))
+    let is_target = operation
+        .spec
+        .reboot
+        .as_ref()
+        .is_some_and(|r| r.target.includes(machine))
         || operation.entry(name_of(&machine.metadata)).is_some();
     machine.spec.cluster_ref == operation.spec.cluster_ref
         && (is_target || !machine.is_control_plane())
@@ -102,9 +105,14 @@ async fn add_to_list(
     skipped: &[&str],
 ) -> Result<TalosOperation, Error> {
     let patch = |current: &TalosOperation| {
-        let earlier = current.annotation(names::SKIP).unwrap_or_default();
-        let mut all: BTreeSet<_> = earlier.split(',').map(str::trim).collect();
-        all.remove("");
+        let earlier = current
+            .annotation(names::SKIP)
+            .unwrap_or_default()
+            .split(',');
+        let mut all: BTreeSet<_> = earlier
+            .map(str::trim)
+            .filter(|name| !name.is_empty())
+            .collect();
         all.extend(skipped);
         let mut patch = resume_patch(operation);
         patch["metadata"]["annotations"][names::SKIP] = Vec::from_iter(all).join(",").into();

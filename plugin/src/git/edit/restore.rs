@@ -28,15 +28,21 @@ impl<'e> Editor<'e> {
     ) -> Result<Build<'e>, Error> {
         let value = |build: &Build<'_>| content(build.found().map(|found| found.1));
         let wanted = content(earlier.value.as_ref());
-        if let Some(old) = &earlier.manifest
-            && value(before) != wanted
+        if let Some(old) = earlier
+            .manifest
+            .as_ref()
+            .filter(|_| value(before) != wanted)
         {
             self.restore_manifest(old, before).await?;
         }
         let mut build = self.build(Some(before)).await?;
         for (file, old) in &earlier.inputs {
-            let current = self.checkout.read(file).ok();
-            let Some(current) = current.filter(|_| value(&build) != wanted) else {
+            let Some(current) = self
+                .checkout
+                .read(file)
+                .ok()
+                .filter(|_| value(&build) != wanted)
+            else {
                 continue;
             };
             self.checkout.write(file, Some(old))?;

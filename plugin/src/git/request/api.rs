@@ -97,15 +97,20 @@ impl Api {
     }
 
     /// Parses a pull request. Returns `None` if it is invalid or comes from a fork, which may have
-    /// a branch of the same name, and the same owner.
+    /// a branch of the same name. An organization may hold forks of its own repository.
     pub fn read(self, request: &Value) -> Option<PullRequest> {
         let (head, base) = (&request["head"], &request["base"]);
-        let is_own = match self {
-            Self::GitHub => text(head, "/repo/full_name") == text(base, "/repo/full_name"),
+        let is_same_repository = match self {
+            Self::GitHub => {
+                head["repo"]["full_name"].as_str() == base["repo"]["full_name"].as_str()
+            }
             Self::GitLab => request["source_project_id"] == request["target_project_id"],
             Self::Gitea => head["repo_id"].as_i64() == base["repo_id"].as_i64(),
         };
-        let state = match (self, request["state"].as_str().filter(|_| is_own)?) {
+        if !is_same_repository {
+            return None;
+        }
+        let state = match (self, request["state"].as_str()?) {
             (Self::GitHub, _) if request["merged_at"].is_string() => "merged",
             (Self::Gitea, _) if request["merged"] == true => "merged",
             (Self::GitLab, "merged") => "merged",

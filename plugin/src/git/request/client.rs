@@ -157,11 +157,17 @@ pub(super) async fn connect(git: &Git, root: &str) -> Result<reqwest::Client, Er
         None => git.setting("http.sslCAInfo", root).await,
     };
     if let Some(file) = authority {
-        let file_name = format!("the CA file {file} (http.sslCAInfo)");
-        let pem = std::fs::read(&file)
-            .map_err(|error| problem(format!("cannot read {file_name}: {error}")))?;
-        let certificates = reqwest::Certificate::from_pem_bundle(&pem)
-            .map_err(|_| problem(format!("{file_name} contains no valid certificates")))?;
+        let pem = std::fs::read(&file).map_err(|e| {
+            problem(format!(
+                "cannot read the CA file {file} (http.sslCAInfo): {e}"
+            ))
+        })?;
+        let certificates = reqwest::Certificate::from_pem_bundle(&pem);
+        let certificates = certificates.map_err(|_| {
+            problem(format!(
+                "the CA file {file} (http.sslCAInfo) contains no valid certificates"
+            ))
+        })?;
         builder = builder.tls_certs_merge(certificates);
     }
     let configured = git.setting("http.proxy", root).await;

@@ -94,10 +94,17 @@ fn describe_api(preview: &mut Preview, cluster: &TalosCluster, machines: &[Talos
         .iter()
         .filter(|m| m.is_control_plane() && may_be_member(m))
         .collect();
-    let is_control_plane = |name: &str| control_planes.iter().any(|m| name_of(&m.metadata) == name);
-    let hops = preview.plan.hops.iter();
-    let changed: Vec<_> = hops
-        .filter(|hop| hop.machines.iter().any(|m| is_control_plane(&m.name)))
+    let changed: Vec<_> = preview
+        .plan
+        .hops
+        .iter()
+        .filter(|hop| {
+            hop.machines.iter().any(|planned| {
+                control_planes
+                    .iter()
+                    .any(|m| name_of(&m.metadata) == planned.name)
+            })
+        })
         .map(|hop| hop.component)
         .collect();
     if changed.is_empty() {

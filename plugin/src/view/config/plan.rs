@@ -141,18 +141,19 @@ impl Patch {
             lines.push(format!("{name} targets no approved machines."));
         }
         for group in &self.groups {
-            let machines = &group.machines;
+            let machines: Vec<_> = group.machines.iter().map(String::as_str).collect();
             lines.push(format!(
                 "{name} on {}: {}",
                 count(machines.len(), "machine"),
-                abridged(machines, 20)
+                abridged(&machines, 20)
             ));
             let mut table = Table::new(["PATH", "ACTION", "EFFECT", "NOTE"]);
             for change in &group.changes {
-                let effect = if change.action.is_sent() {
-                    format!("{:?}", change.effect)
-                } else {
-                    "-".to_owned()
+                let effect = match change.action {
+                    Action::Unchanged | Action::Held | Action::Overridden | Action::Release => {
+                        "-".to_owned()
+                    }
+                    _ => format!("{:?}", change.effect),
                 };
                 table.row([
                     change.path.clone(),

@@ -54,34 +54,38 @@ pub fn lines(entries: &[Entry<'_>], zone: &TimeZone, format: &Format, wide: bool
         "DETAILS",
     ]);
     for entry in &shown {
-        let (mut title, result) = match entry.change {
+        let (title, result) = match entry.change {
             Some(change) => (title(change), exception(change)),
             None => (
                 entry.type_.to_owned(),
                 Some(entry.outcome).filter(|own| *own != ChangeResult::Complete.as_str()),
             ),
         };
-        if entry.is_routine() {
-            "backup".clone_into(&mut title);
-        }
         let end = entry.finished_at.map_or(format.clock.now, |at| at.0);
-        let state = entry.state.as_str();
-        let state = result.map_or(state.to_owned(), |result| {
-            format!("{state} ({})", result.to_lowercase())
-        });
-        let counted = entry.change.filter(|change| change.total > 0);
-        let machines = counted.map(|change| format!("{}/{}", change.done, change.total));
-        let has_reached = entry.change.is_some_and(|c| !c.machines.is_empty());
-        let start = started(entry).filter(|_| entry.state != State::Waiting || has_reached);
-        let took = start.map(|start| human(seconds_between(start, end).max(0)));
         table.row([
             entry.namespace.to_owned(),
             entry.cluster.to_owned(),
             started(entry).map(time).unwrap_or_default(),
-            title,
-            state,
-            machines.unwrap_or_default(),
-            took.unwrap_or_default(),
+            if entry.is_routine() {
+                "backup".to_owned()
+            } else {
+                title
+            },
+            result.map_or(entry.state.as_str().to_owned(), |result| {
+                format!("{} ({})", entry.state.as_str(), result.to_lowercase())
+            }),
+            entry
+                .change
+                .filter(|own| own.total > 0)
+                .map(|own| format!("{}/{}", own.done, own.total))
+                .unwrap_or_default(),
+            started(entry)
+                .filter(|_| {
+                    entry.state != State::Waiting
+                        || entry.change.is_some_and(|own| !own.machines.is_empty())
+                })
+                .map(|start| human(seconds_between(start, end).max(0)))
+                .unwrap_or_default(),
             details(entry, &time, wide).join("; "),
         ]);
     }

@@ -87,7 +87,8 @@ pub fn report<'a>(groups: &'a [Group<'a>], clock: Clock) -> Report<'a> {
 }
 
 fn cluster_report<'a>(group: &'a Group<'a>, clock: Clock) -> ClusterReport<'a> {
-    let (status, etcd) = (group.status(), group.etcd());
+    let status = group.cluster.and_then(|c| c.status.as_ref());
+    let etcd = status.and_then(|s| s.etcd.as_ref());
     ClusterReport {
         name: group.name,
         namespace: group.namespace,

@@ -49,8 +49,12 @@ pub(super) fn lines(
         rows.extend(bars.map(|bar| ("Progress", bar)));
     }
     let shown = if wide { matters.len() } else { MATTERS };
-    let is_closed = |cluster| matches!(window::check(cluster, clock.now), Err(Closed::Until(_)));
-    let has_opening = group.cluster.is_some_and(is_closed);
+    let has_opening = matches!(
+        group
+            .cluster
+            .map(|cluster| window::check(cluster, clock.now)),
+        Some(Err(Closed::Until(_)))
+    );
     let roots: Vec<_> = matters.iter().take(shown).filter(|m| m.is_root()).collect();
     let mut told: Vec<String> = Vec::new();
     for matter in matters.iter().take(shown) {
@@ -118,19 +122,17 @@ fn next(cluster: &TalosCluster, group: &Group<'_>, changes: &[Change<'_>], clock
             Err(closed) if is_scheduled => format!(", {}", upgrade::opening(&closed, clock)),
             _ => String::new(),
         };
-    let when_for = |change: &Change<'_>| {
-        let marked = change.operation.map(|operation| &operation.metadata);
-        match (change.state, change.wait.as_ref()) {
-            (State::NeedsAction, _) => ", blocked".to_owned(),
-            (State::Paused, _) if !cluster.is_observed() => ", paused".to_owned(),
-            (State::Waiting, Some(wait)) if wait.reason.is_wait() && !wait.is_schedule() => {
-                format!("{}, waiting ({})", when(marked, false), wait.reason)
-            }
-            (_, wait) => when(
-                marked,
-                wait.is_some_and(|w| w.reason == Reason::WindowClosed),
-            ),
+    let when_for = |change: &Change<'_>| match (change.state, change.wait.as_ref()) {
+        (State::NeedsAction, _) => ", blocked".to_owned(),
+        (State::Paused, _) if !cluster.is_observed() => ", paused".to_owned(),
+        (State::Waiting, Some(wait)) if wait.reason.is_wait() && !wait.is_schedule() => {
+            let marked = change.operation.map(|operation| &operation.metadata);
+            format!("{}, waiting ({})", when(marked, false), wait.reason)
         }
+        (_, wait) => when(
+            change.operation.map(|operation| &operation.metadata),
+            wait.is_some_and(|wait| wait.reason == Reason::WindowClosed),
+        ),
     };
     let (mut items, mut patches, mut planned) = (Vec::new(), Vec::new(), None);
     let (mut is_rolling_back, mut patch_wait) = (false, None);
@@ -191,8 +193,13 @@ fn next(cluster: &TalosCluster, group: &Group<'_>, changes: &[Change<'_>], clock
         };
         let reboots =
             (plan.reboots() > 0).then(|| format!(", {}", count(plan.reboots(), "reboot")));
-        let targets = targets(cluster, group, &plan).unwrap_or("upgrade".to_owned());
-        items.push(format!("{targets}{}{time}", reboots.unwrap_or_default()));
+        items.push(format!(
+            "{}{}{time}",
+            targets(cluster, group, &plan)
+                .as_deref()
+                .unwrap_or("upgrade"),
+            reboots.unwrap_or_default()
+        ));
     } else if let Some(change) = planned.filter(|_| !is_rolling_back) {
         items.push(format!(
             "the last checks of the upgrade{}",
@@ -249,19 +256,31 @@ fn last(changes: &[Change<'_>], clock: Clock) -> String {
         record.type_ != ChangeType::Backup && record.result != Some(ChangeResult::Unknown)
     });
     let ended = ended.filter_map(|change| Some((change.record.finished_at.as_ref()?, change)));
-    let Some((end, last)) = ended.max_by_key(|(end, _)| *end) else {
+    let Some((
+        end,
+        Change {
+            record: change,
+            state,
+            ..
+        },
+    )) = ended.max_by_key(|(end, _)| *end)
+    else {
         return "no change recorded".to_owned();
     };
-    let change = &last.record;
     let machines = match (change.done, change.total) {
         (0, _) | (_, ..=1) => String::new(),
         (done, total) if done == total => format!(" on {total} machines"),
         (done, total) => format!(" on {done} of {total} machines"),
     };
-    let damage = (last.state == State::NeedsAction).then_some("needs action");
+    let damage = (*state == State::NeedsAction).then_some("needs action");
     let result = damage.or(exception(change));
-    let result = result.map_or_else(String::new, |result| format!(" ({result})"));
-    format!("{}{machines}{result}, {}", title(change), clock.ago(end))
+    let result = result.map(|result| format!(" ({result})"));
+    format!(
+        "{}{machines}{}, {}",
+        title(change),
+        result.unwrap_or_default(),
+        clock.ago(end)
+    )
 }
 
 /// The bar of a rollout that has begun.

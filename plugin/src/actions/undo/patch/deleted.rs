@@ -63,9 +63,16 @@ impl Run<'_> {
     }
 
     async fn propose(&self, found: &Found, work: &Work, io: &mut Io<'_>) -> Result<Done, Error> {
-        let (sources, object) = (&found.sources, &found.object);
-        let prepared = found.checkout.prepare(sources, object, work).await;
-        let prepared = prepared.map_err(|error| self.git_error(&error))?;
+        let Found {
+            checkout,
+            sources,
+            object,
+            past,
+        } = found;
+        let prepared = checkout
+            .prepare(sources, object, work)
+            .await
+            .map_err(|error| self.git_error(&error))?;
         let verb = if *work == Work::Remove {
             "delete"
         } else {
@@ -77,7 +84,7 @@ impl Run<'_> {
             title: format!("{verb} {object}{UNDO}"),
             body: format!(
                 "Undoes commit {} for TalosConfigPatch `{}`.",
-                found.past.commit.id, object.name
+                past.commit.id, object.name
             ),
             overridden: self.session.overridden,
         };
@@ -88,7 +95,7 @@ impl Run<'_> {
             work,
             description: &description,
         };
-        let proposed = gitops::publish(self.session, &found.checkout, proposal).await;
+        let proposed = gitops::publish(self.session, checkout, proposal).await;
         let proposed = proposed.map_err(|error| {
             Error::failed(format!("no pull request was opened: {error}")).note(error.next())
         })?;

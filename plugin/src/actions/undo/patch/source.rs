@@ -66,15 +66,17 @@ impl Run<'_> {
                 let past = checkout
                     .last_change(&sources, &object, &synced(&gathered.owner))
                     .await?;
-                Ok::<_, git::Error>(Found {
-                    checkout,
-                    sources,
-                    object,
-                    past,
-                })
+                Ok::<_, git::Error>((checkout, past))
             };
             match Box::pin(found).await {
-                Ok(found) => return Ok(Some(found)),
+                Ok((checkout, past)) => {
+                    return Ok(Some(Found {
+                        checkout,
+                        sources,
+                        object,
+                        past,
+                    }));
+                }
                 Err(error) => failure = failure.or(Some(error)),
             }
         }

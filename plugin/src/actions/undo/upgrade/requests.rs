@@ -130,11 +130,14 @@ async fn create(
 ) -> Result<TalosOperation, Error> {
     let existing = async || {
         let all = resources::operations(session, Some(&session.namespace)).await?;
-        let is_same = |o: &TalosOperation| o.spec == request.spec && is_active_rollout(o);
-        Ok(all.into_iter().find(is_same))
+        Ok(all
+            .into_iter()
+            .find(|o| o.spec == request.spec && is_active_rollout(o)))
     };
-    let create = async || create_operation(session, request.clone(), existing()).await;
-    admitted(io, create).await
+    admitted(io, async || {
+        create_operation(session, request.clone(), existing()).await
+    })
+    .await
 }
 
 fn machines(scene: &Scene, planned: &Return) -> Vec<TalosMachine> {
@@ -142,7 +145,7 @@ fn machines(scene: &Scene, planned: &Return) -> Vec<TalosMachine> {
         planned
             .machines
             .iter()
-            .any(|p| p.name == name_of(&m.metadata))
+            .any(|own| own.name == name_of(&m.metadata))
     };
     scene.machines.iter().filter(is_planned).cloned().collect()
 }

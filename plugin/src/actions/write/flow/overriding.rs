@@ -25,8 +25,13 @@ impl Run<'_> {
     /// The forecast, if a sync is about to revert the override.
     pub fn imminent_revert(&self) -> Option<Forecast> {
         // Reading Git would delay the write. A field that the cluster lacks is not in Git either.
-        let main_field = self.changes().first();
-        let in_git = match main_field.map(|change| change.read(&self.gathered.object)) {
+        let in_git = match self
+            .wanted
+            .write
+            .changes()
+            .first()
+            .map(|change| change.read(&self.gathered.object))
+        {
             Some(serde_json::Value::Null) => InGit::No,
             _ if self.gated.action() == Action::UpdatePatch => InGit::Yes,
             _ => InGit::Unknown,
@@ -41,7 +46,11 @@ impl Run<'_> {
         // A document contains the forecast, and an approval has already shown it.
         let is_wanted = io.is_text() && !matches!(self.gated.call, Call::ConfirmFingerprint(_));
         if let Some(forecast) = self.imminent_revert().filter(|_| is_wanted) {
-            io.note(&self.notice(&forecast));
+            io.note(&tracking::notice(
+                self.gated.session,
+                &forecast,
+                Forecast::notice,
+            ));
             self.has_warned = true;
         }
         self.has_warned && !self.gated.is_revert_accepted
@@ -166,15 +175,15 @@ impl Run<'_> {
         self.warn_of_revert(finished, self.forecast(InGit::Unknown));
     }
 
-    fn notice(&self, forecast: &Forecast) -> String {
-        tracking::notice(self.gated.session, forecast, Forecast::notice)
-    }
-
     fn warn_of_revert(&self, finished: &mut Finished, forecast: Forecast) {
         if self.has_warned && forecast.is_imminent() {
             finished.note(REMINDER);
         } else {
-            finished.note(&self.notice(&forecast));
+            finished.note(&tracking::notice(
+                self.gated.session,
+                &forecast,
+                Forecast::notice,
+            ));
         }
         if forecast.switches.iter().any(|switch| switch.is_paused) {
             let list = format!("kubectl ichor override list{}", self.gated.session.here());

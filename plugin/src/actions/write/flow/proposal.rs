@@ -54,7 +54,7 @@ impl Run<'_> {
     /// The object with the new values.
     pub(super) fn changed(&self) -> Value {
         let mut object = self.gathered.object.clone();
-        for change in self.changes() {
+        for change in self.wanted.write.changes() {
             change.make(&mut object);
         }
         object

@@ -41,9 +41,19 @@ impl Run<'_> {
             return;
         };
         let patches = self.patches().await;
-        let without_patches = patches.as_ref().map_or(SETTLE, |_| SETTLE_WITHOUT_PATCHES);
-        let parse = |text: &str| text.parse().map(SignedDuration::unsigned_abs);
-        let defaults = [SETTLE, without_patches].map(|text| parse(text).unwrap_or_default());
+        let defaults = [
+            SETTLE,
+            if patches.is_ok() {
+                SETTLE_WITHOUT_PATCHES
+            } else {
+                SETTLE
+            },
+        ];
+        let defaults = defaults.map(|text| {
+            text.parse()
+                .map(SignedDuration::unsigned_abs)
+                .unwrap_or_default()
+        });
         let settle = settle_time(cluster, patches.as_deref().unwrap_or_default(), defaults);
         let settle = SignedDuration::try_from(settle).unwrap_or_default();
         let first = Box::pin(async { self.first(cluster, &patches?).await }).await;

@@ -18,18 +18,24 @@ impl Run<'_> {
     pub(super) async fn upgrade_effect(&self, in_git: Option<&Value>) -> (String, String) {
         let gathered = &self.gathered;
         let mut before = gathered.object.clone();
-        for change in self.changes() {
+        for change in self.wanted.write.changes() {
             let value = match change.read(in_git.unwrap_or(&gathered.object)) {
                 Value::Null if change.value.is_array() => Value::Array(Vec::new()),
                 value => value.clone(),
             };
             Change { value, ..*change }.make(&mut before);
         }
-        let (namespace, name) = (&gathered.namespace, &gathered.name);
-        let machines = resources::machines(self.gated.session, Some(namespace), Some(name)).await;
+        let machines = resources::machines(
+            self.gated.session,
+            Some(&gathered.namespace),
+            Some(&gathered.name),
+        )
+        .await;
         let plan = |cluster| {
-            let cluster: TalosCluster = serde_json::from_value(cluster).ok()?;
-            Some(ichor_upgrade::plan(&cluster, machines.as_ref().ok()?))
+            Some(ichor_upgrade::plan(
+                &serde_json::from_value::<TalosCluster>(cluster).ok()?,
+                machines.as_ref().ok()?,
+            ))
         };
         let Some(after) = plan(self.changed()) else {
             return (
@@ -53,7 +59,12 @@ impl Run<'_> {
                 own.push(new);
             }
         }
-        let changes_talos = self.changes().iter().any(|c| c.path[1] != "kubernetes");
+        let changes_talos = self
+            .wanted
+            .write
+            .changes()
+            .iter()
+            .any(|change| change.path[1] != "kubernetes");
         let impact = if changes_talos && !after.blockers.is_empty() {
             MAY_REBOOT.to_owned()
         } else {

@@ -9,8 +9,11 @@ impl Run<'_> {
     /// Writes once. An update is conditional on the version that was read, a deletion on the UID.
     pub(super) async fn write(&self) -> Result<(), Error> {
         let gated = self.gated;
-        let (session, name) = (gated.session, gated.name);
-        let api = api(session, gated.action());
+        let (session, name, api) = (
+            gated.session,
+            gated.name,
+            api(gated.session, gated.action()),
+        );
         let answer = match &self.wanted.write {
             Write::Fields(changes) => {
                 let patch = merge_patch(changes, &self.gathered.object);
@@ -21,11 +24,13 @@ impl Run<'_> {
                 session.delete(&api, name, uid, None).await
             }
         };
-        if let Err(error) = answer {
-            return Err(failure::told(session, error, gated.action(), name).await);
+        match answer {
+            Ok(()) => {
+                self.start(1).await;
+                Ok(())
+            }
+            Err(error) => Err(failure::told(session, error, gated.action(), name).await),
         }
-        self.start(1).await;
-        Ok(())
     }
 
     /// The result if the object already has the change, which `--start` can still hasten.

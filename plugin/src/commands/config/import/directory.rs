@@ -64,11 +64,16 @@ impl<'a> Directory<'a> {
                 )));
             }
         }
+        let namespace = namespace.unwrap_or(CLUSTERS_NAMESPACE);
+        let (prefix, existing) = (
+            args.prefix.as_deref().unwrap_or_default(),
+            Existing::read(path)?,
+        );
         Ok(Some(Self {
             path,
-            namespace: namespace.unwrap_or(CLUSTERS_NAMESPACE),
-            prefix: args.prefix.as_deref().unwrap_or_default(),
-            existing: Existing::read(path)?,
+            namespace,
+            prefix,
+            existing,
         }))
     }
 

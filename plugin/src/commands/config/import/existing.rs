@@ -45,7 +45,11 @@ impl Existing {
                     && let Ok(file) = documents::text(&path).and_then(Documents::parse)
                 {
                     let first = file.text.lines().next().unwrap_or_default();
-                    objects.extend(file.objects.into_iter().map(|o| (first.to_owned(), o)));
+                    objects.extend(
+                        file.objects
+                            .into_iter()
+                            .map(|object| (first.to_owned(), object)),
+                    );
                 }
             }
         }

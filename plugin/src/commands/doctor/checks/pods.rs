@@ -78,7 +78,10 @@ fn diagnose_pod(found: &Found, title: &str, pod: &Pod, clock: Clock) -> Check {
 
 fn unready_node<'f>(found: &'f Found, pod: &Pod) -> Option<&'f Node> {
     let name = pod.spec.as_ref()?.node_name.as_deref()?;
-    let mut nodes = found.evidence.nodes.iter();
-    let node = nodes.find(|node| name_of(&node.metadata) == name)?;
+    let node = found
+        .evidence
+        .nodes
+        .iter()
+        .find(|node| name_of(&node.metadata) == name)?;
     (node_condition(node, "Ready")?.status != "True").then_some(node)
 }
