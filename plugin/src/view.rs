@@ -3,6 +3,7 @@
 pub mod backup;
 pub mod check;
 pub mod config;
+mod disruption;
 pub mod drain;
 pub mod history;
 pub mod operation;

@@ -84,10 +84,9 @@ impl Checkout {
 
     /// Writes a file, or deletes it if `text` is `None`.
     pub(super) fn write(&self, file: &str, text: Option<&str>) -> std::io::Result<()> {
-        let path = self.folder().join(file);
         match text {
-            Some(text) => std::fs::write(path, text),
-            None => std::fs::remove_file(path),
+            Some(text) => write(self.folder(), file, text),
+            None => std::fs::remove_file(self.folder().join(file)),
         }
     }
 }
