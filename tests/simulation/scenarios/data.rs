@@ -161,6 +161,28 @@ fn the_last_replica_of_a_detached_volume_blocks_only_its_machine() {
 }
 
 #[test]
+fn the_longhorn_node_of_a_removed_machine_blocks_no_reboot() {
+    expect(
+        Layout::FullLonghorn,
+        &[
+            (Remove, "worker-1", true),
+            (Reboot, "worker-2", true),
+            (RebootAlone, "worker-3", true),
+        ],
+    );
+}
+
+#[test]
+fn a_rollout_names_the_disk_that_longhorn_refuses_after_a_reinstallation() {
+    with_volume(Layout::FullLonghorn, async |world| {
+        assert!(attempt(world, (Reinstall, "worker-1")).await);
+        clock::minutes(1).await;
+        let parts = ["Longhorn's Node worker-1, which has no Ready disk"];
+        prints(world, "kubectl ichor plan reboot worker-2", 4, &parts).await;
+    });
+}
+
+#[test]
 fn a_volume_stays_local_after_a_rename_and_a_canceled_removal() {
     expect(
         Layout::Local,

@@ -7,7 +7,9 @@ use super::operations::{reboot_all, until_reason};
 use super::steps::{
     bind_volume, create, free, is_cordoned, on_workers, prints, protect, run_pod, store,
 };
-use crate::api::resources::{DATABASE, LONGHORN_REPLICA, LONGHORN_VOLUME, NODE, POD};
+use crate::api::resources::{
+    DATABASE, LONGHORN_REPLICA, LONGHORN_SETTING, LONGHORN_VOLUME, NODE, POD,
+};
 use crate::cases::procedures::remove;
 use crate::clock;
 use crate::world::World;
@@ -115,6 +117,81 @@ fn the_last_replica_of_a_longhorn_volume_blocks_the_drain_before_the_cordon() {
         );
         world.types("kubectl ichor plan reboot worker-1").await;
         world.reach("cordon", "worker-1").await;
+    });
+}
+
+/// Gives `worker-1` an instance manager, and each of `nodes` a replica of a volume with this `status`.
+async fn longhorn_on(world: &World, nodes: &[&str], status: Value) {
+    protect(world, "worker-1").await;
+    own(world, "longhorn.io/v1beta2", "InstanceManager", json!({}));
+    let spec = json!({"numberOfReplicas": nodes.len()});
+    store(world, LONGHORN_VOLUME, spec, status);
+    for node in nodes {
+        let replica = json!({"volumeName": "stored", "nodeID": node, "healthyAt": "t"});
+        create(world, LONGHORN_REPLICA, node, Value::Null, replica);
+    }
+}
+
+#[test]
+fn a_longhorn_volume_that_follows_its_evicted_pod_does_not_undo_the_drain() {
+    on_workers(3, async |world| {
+        let attached = json!({"state": "attached", "robustness": "healthy"});
+        longhorn_on(world, &["worker-1", "worker-2"], attached).await;
+        let csi = json!({"driver": "driver.longhorn.io", "volumeHandle": "stored"});
+        bind_volume(world, json!({"csi": csi}));
+        world.types("kubectl ichor reboot worker-1").await;
+        world.reach("cordon", "worker-1").await;
+        let moving = json!({"state": "attaching", "robustness": "unknown"});
+        world.edit(LONGHORN_VOLUME, "stored", json!({"status": moving}));
+        let failed = json!({"spec": {"failedAt": "t"}});
+        world.edit(LONGHORN_REPLICA, "worker-1", failed);
+        free(world, "worker-1");
+        assert!(
+            world
+                .within(3, || world.calls("Reboot") == ["worker-1"])
+                .await
+        );
+        clock::minutes(5).await;
+        let parts = ["1 of 2 replicas healthy"];
+        prints(world, "kubectl ichor plan reboot worker-2", 4, &parts).await;
+    });
+}
+
+#[test]
+fn longhorn_does_not_rely_on_a_replica_on_a_cordoned_or_dead_node() {
+    for is_dead in [false, true] {
+        on_workers(3, async |world| {
+            let plan = "kubectl ichor plan reboot worker-1";
+            let nodes = ["worker-1", "worker-2"];
+            longhorn_on(world, &nodes, json!({"state": "detached"})).await;
+            world.types(plan).await;
+            if is_dead {
+                world.cut_power("worker-2").await;
+                clock::minutes(2).await;
+            } else {
+                world.edit(NODE, "worker-2", json!({"spec": {"unschedulable": true}}));
+            }
+            prints(world, plan, 4, &["volumes.longhorn.io stored"]).await;
+        });
+    }
+}
+
+#[test]
+fn the_advised_drain_policy_releases_a_last_replica_only_once_its_volume_is_detached() {
+    on_workers(2, async |world| {
+        let attached =
+            json!({"state": "attached", "robustness": "healthy", "currentNodeID": "worker-2"});
+        longhorn_on(world, &["worker-1"], attached).await;
+        let policy = json!({"metadata": {"name": "node-drain-policy"}, "value": "block-if-contains-last-replica"});
+        world.api.create(LONGHORN_SETTING, "default", policy);
+        let plan = "kubectl ichor plan reboot worker-1";
+        let advice = world.run_command(plan).await.stdout;
+        let command = advice.lines().find(|line| line.contains("patch settings"));
+        world.types(command.expect(&advice).trim()).await;
+        prints(world, plan, 4, &["volumes.longhorn.io stored"]).await;
+        let detached = json!({"state": "detached", "currentNodeID": ""});
+        world.edit(LONGHORN_VOLUME, "stored", json!({"status": detached}));
+        world.types(plan).await;
     });
 }
 

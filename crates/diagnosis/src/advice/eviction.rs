@@ -150,8 +150,12 @@ pub fn drain<'r>(pod: &DrainPodStatus, hold: &Hold, reader: impl Into<Reader<'r>
 
 fn last_replicas(volumes: &[String], here: &str) -> Advice {
     let inspect = Command::new("kubectl get volumes.longhorn.io").args(volumes.iter().take(5));
-    let text = "The Node has the last healthy replica of these volumes. Add a replica to each, or wait for its rebuild. To take them offline during a reboot instead, set Longhorn's node-drain-policy to allow-if-replica-is-stopped. To see the volumes:";
-    Advice::run(text, inspect, here)
+    let text = "These volumes have no healthy replica on another Node that is Ready and not cordoned. Add a replica to each, wait for its rebuild, or uncordon that Node. To see the volumes:";
+    let release = Command::new("kubectl patch")
+        .object("settings.longhorn.io", "node-drain-policy")
+        .merge_patch(&json!({"value": "allow-if-replica-is-stopped"}));
+    let offline = "To take the volumes offline instead, stop the pods that use them, and let Longhorn release stopped replicas:";
+    Advice::run(text, inspect, here).or([Advice::run(offline, release, here).risky()])
 }
 
 fn single_instance(database: &str, here: &str) -> Advice {

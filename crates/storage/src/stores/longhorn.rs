@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_k8s::conditions::{is_ready, node_condition};
+use ichor_k8s::json::items;
 use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
 use ichor_rules::evacuation::Evacuation;
 use jiff::{SignedDuration, Timestamp};
@@ -45,48 +46,75 @@ pub(super) fn is_healthy(replica: &Value) -> bool {
     !text(replica, "/spec/healthyAt").is_empty() && text(replica, "/spec/failedAt").is_empty()
 }
 
-/// The Node of each replica of `volume`, and whether that replica is healthy.
-pub(super) fn copies<'r>(
-    replicas: &'r [Value],
-    volume: &str,
-) -> impl Iterator<Item = (&'r str, bool)> {
-    let own = replicas
-        .iter()
-        .filter(move |r| text(r, "/spec/volumeName") == volume);
-    own.map(|replica| (text(replica, "/spec/nodeID"), is_healthy(replica)))
+/// `healthyAt` is cleared while a replica is rebuilt, and `failedAt` is set while the replica is stale.
+fn has_data(replica: &Value) -> bool {
+    !text(replica, "/spec/healthyAt").is_empty() || !text(replica, "/spec/failedAt").is_empty()
 }
 
-/// The volumes for which Longhorn blocks the drain of `node`, because their last healthy replica is there.
+/// The condition `Ready` in the status of one of Longhorn's Nodes or disks.
+pub(super) fn readiness(status: &Value) -> &Value {
+    let mut conditions = items(status, "/conditions");
+    let ready = conditions.find(|condition| condition["type"] == "Ready");
+    ready.unwrap_or(&Value::Null)
+}
+
+/// The UUIDs of the Ready disks of Longhorn's Node `host`. After a wipe, Longhorn keeps reporting the old UUID.
+pub(super) fn ready_disks(host: &Value) -> impl Iterator<Item = &str> {
+    let disks = host["status"]["diskStatus"].as_object().into_iter();
+    let disks = disks.flat_map(|disks| disks.values());
+    disks
+        .filter(|disk| readiness(disk)["status"] != "False")
+        .map(|disk| text(disk, "/diskUUID"))
+}
+
+/// The volumes for which Longhorn blocks the drain of `node`: they have a replica there, and no
+/// healthy one on another Node that is Ready and not cordoned.
 pub async fn drain_blockers(reader: &DirectReader, node: &str) -> Result<Vec<String>, ReadError> {
-    let settings = reader.list_foreign(&SETTINGS, trim::object).await?;
+    let replicas = Store::Longhorn.kind();
+    let (settings, replicas, volumes, nodes) = futures::try_join!(
+        reader.list_foreign(&SETTINGS, trim::object),
+        reader.list_foreign(&replicas, trim::object),
+        reader.list_foreign(&VOLUMES, trim::object),
+        reader.select(None, |other: Node| {
+            let is_cordoned = other.spec.as_ref().and_then(|s| s.unschedulable) == Some(true);
+            (is_ready(&other) && !is_cordoned).then(|| other.name_any())
+        }),
+    )?;
     let policy = settings
         .iter()
         .find(|s| text(s, "/metadata/name") == "node-drain-policy");
-    // With every policy but the default, Longhorn stops or moves such a replica.
-    if policy.is_some_and(|policy| policy["value"] != "block-if-contains-last-replica") {
-        return Ok(Vec::new());
-    }
-    let replicas = reader
-        .list_foreign(&Store::Longhorn.kind(), trim::object)
-        .await?;
-    let volumes = |is_here: bool| -> BTreeSet<_> {
-        let healthy = replicas
-            .iter()
-            .filter(|r| is_healthy(r) && (text(r, "/spec/nodeID") == node) == is_here);
-        healthy
-            .map(|replica| text(replica, "/spec/volumeName").to_owned())
-            .collect()
+    let releases_stopped = match policy.map(|policy| text(policy, "/value")) {
+        None | Some("block-if-contains-last-replica") => false,
+        Some("allow-if-replica-is-stopped") => true,
+        // With the other policies, Longhorn stops or moves such a replica.
+        Some(_) => return Ok(Vec::new()),
     };
-    let mut blockers = &volumes(true) - &volumes(false);
-    // Longhorn builds a new replica of such a volume beside its evicted pod.
-    for volume in reader.list_foreign(&VOLUMES, trim::object).await? {
-        if text(&volume, "/spec/dataLocality") == "best-effort"
-            && text(&volume, "/status/currentNodeID") == node
+    let (local, others): (Vec<_>, Vec<_>) = replicas
+        .iter()
+        .partition(|replica| text(replica, "/spec/nodeID") == node);
+    let mut blockers: BTreeSet<_> = local
+        .into_iter()
+        .filter(|replica| has_data(replica))
+        .map(|replica| text(replica, "/spec/volumeName"))
+        .collect();
+    for replica in others.into_iter().filter(|replica| is_healthy(replica)) {
+        if nodes
+            .iter()
+            .any(|name| name == text(replica, "/spec/nodeID"))
         {
-            blockers.remove(text(&volume, "/metadata/name"));
+            blockers.remove(text(replica, "/spec/volumeName"));
         }
     }
-    Ok(Vec::from_iter(blockers))
+    for volume in &volumes {
+        let attached_to = text(volume, "/status/currentNodeID");
+        // Longhorn builds a new replica of such a volume beside its evicted pod.
+        let follows_pod = text(volume, "/spec/dataLocality") == "best-effort";
+        let stops = releases_stopped && ["", node].contains(&attached_to);
+        if stops || (follows_pod && attached_to == node) {
+            blockers.remove(text(volume, "/metadata/name"));
+        }
+    }
+    Ok(blockers.into_iter().map(str::to_owned).collect())
 }
 
 /// Longhorn's disks, by UUID. Longhorn fails a detached volume's replica only at the next attach,
@@ -144,21 +172,12 @@ const INSPECTION: SignedDuration = SignedDuration::from_mins(2);
 
 /// Whether `disk` is Ready, in a report that cannot be from before a reinstallation or a new disk.
 fn is_usable(disk: &Value, host: &Value, node: &Node) -> bool {
-    let ready = |object: &Value| {
-        let found = object["conditions"]
-            .as_array()?
-            .iter()
-            .find(|c| c["type"] == "Ready")?;
-        Some((
-            found["status"] == "True",
-            text(found, "/lastTransitionTime").parse::<Timestamp>().ok(),
-        ))
-    };
-    let (Some((true, reported)), (true, manager)) =
-        (ready(disk), ready(&host["status"]).unwrap_or((true, None)))
-    else {
+    let (disk, manager) = (readiness(disk), readiness(&host["status"]));
+    if disk["status"] != "True" || !(manager.is_null() || manager["status"] == "True") {
         return false;
-    };
+    }
+    let since = |ready| text(ready, "/lastTransitionTime").parse::<Timestamp>().ok();
+    let (reported, manager) = (since(disk), since(manager));
     let kubelet =
         node_condition(node, "Ready").and_then(|c| Some(c.last_transition_time.as_ref()?.0));
     let returned = manager
@@ -290,7 +309,6 @@ pub(super) fn assess(
     if ours.is_empty() && others.is_empty() {
         return assess_shards(claim, handle, placement, here, seen).is_some();
     }
-    // `healthyAt` is cleared while a replica is rebuilt, and `failedAt` is set while it is stale.
     let has = |replica: &Value, path| !text(replica, path).is_empty();
     let (healthy, rebuilding): (Vec<_>, Vec<_>) = others
         .into_iter()
@@ -301,10 +319,7 @@ pub(super) fn assess(
         let nodes: BTreeSet<_> = healthy.into_iter().map(|(_, node)| node.clone()).collect();
         seen.others
             .push(Assessment::on(&claim, Vec::from_iter(nodes)));
-    } else if ours
-        .iter()
-        .any(|r| has(r, "/spec/healthyAt") || has(r, "/spec/failedAt"))
-    {
+    } else if ours.iter().any(|replica| has_data(replica)) {
         seen.offer(evacuation(ours[0], !rebuilding.is_empty(), disks, &[]));
         let what = match rebuilding.first() {
             Some((_, node)) => {

@@ -1,5 +1,6 @@
 //! Determines whether replicated storage can tolerate another reboot, and which Nodes hold its data.
 
+mod longhorn;
 mod read;
 mod sole_copies;
 #[cfg(test)]
@@ -16,7 +17,6 @@ use kube::ResourceExt as _;
 use serde_json::Value;
 
 use super::ceph::{self, MONITOR, OSD, host_of};
-use super::longhorn::{copies, is_healthy};
 use super::{full_name, pool_status, text};
 use crate::Warning;
 
@@ -131,116 +131,6 @@ impl Recovery {
     pub fn endangered_by(&self, node: &str) -> Vec<&Problem> {
         let last = self.last_replicas.get(node).into_iter().flatten();
         last.chain(self.beyond(Some(node))).collect()
-    }
-
-    /// `claims` has the name of each Longhorn volume and of its claim. `hosts` are Longhorn's Nodes.
-    fn add_longhorn(
-        &mut self,
-        claims: &[(&str, String)],
-        volumes: &[Value],
-        replicas: &[Value],
-        hosts: &[Value],
-    ) {
-        let reported = hosts;
-        let has_disks = |host: &&Value| {
-            [&host["spec"]["disks"], &host["status"]["diskStatus"]]
-                .iter()
-                .any(|disks| disks.as_object().is_some_and(|disks| !disks.is_empty()))
-        };
-        let mut hosts: BTreeSet<_> = hosts
-            .iter()
-            .filter(has_disks)
-            .map(|host| text(host, "/metadata/name"))
-            .collect();
-        if volumes
-            .iter()
-            .any(|own| own["spec"]["dataLayout"]["type"] == "sharded")
-        {
-            self.nodes.extend(hosts.iter().copied().map(str::to_owned));
-        }
-        hosts.extend(
-            replicas
-                .iter()
-                .map(|own| text(own, "/spec/nodeID"))
-                .filter(|node| !node.is_empty()),
-        );
-        let wanted: BTreeMap<_, usize> = volumes
-            .iter()
-            .filter_map(|own| {
-                Some((
-                    text(own, "/metadata/name"),
-                    own["spec"]["numberOfReplicas"].as_u64()?.try_into().ok()?,
-                ))
-            })
-            .collect();
-        self.add_sole_replicas(claims, volumes, replicas, reported, hosts.len());
-
-        let mut all_healthy = BTreeMap::new();
-        for replica in replicas {
-            self.nodes.insert(text(replica, "/spec/nodeID").to_owned());
-            *all_healthy
-                .entry(text(replica, "/spec/volumeName"))
-                .or_insert(true) &= is_healthy(replica);
-        }
-        let states: BTreeMap<_, _> = volumes
-            .iter()
-            .map(|v| {
-                (
-                    text(v, "/metadata/name"),
-                    (text(v, "/status/state"), text(v, "/status/robustness")),
-                )
-            })
-            .collect();
-        for (handle, claim) in claims {
-            // The Volume takes precedence, because a failed Replica outlives its replacement.
-            let (state, cause) = match (
-                states.get(handle).copied(),
-                all_healthy.get(handle).copied(),
-            ) {
-                (Some((_, "faulted")), _) => (Unrecovered::Faulted, "is faulted"),
-                (Some((_, "degraded")), _) => (Unrecovered::Degraded, "is degraded"),
-                // Nothing writes to a detached volume, so its replicas do not fall behind.
-                (Some((_, "healthy") | ("detached", _)), _) | (None, Some(true)) => continue,
-                (None, Some(false)) => {
-                    (Unrecovered::Degraded, "has a failed or rebuilding replica")
-                }
-                _ => (Unrecovered::Unknown, "reports no health"),
-            };
-            let mut problem = Problem::new(
-                state,
-                Some(claim),
-                format!("Longhorn volume {handle} {cause} (claim {claim})"),
-            );
-            if matches!(states.get(handle), Some((_, "degraded"))) {
-                // A replacement that Longhorn cannot schedule has no Node.
-                problem.locate(copies(replicas, handle).filter(|(node, _)| !node.is_empty()));
-                let healthy: BTreeSet<_> = copies(replicas, handle)
-                    .filter_map(|(node, works)| works.then_some(node))
-                    .collect();
-                if let Some(wanted) = wanted.get(handle).filter(|_| !healthy.is_empty()) {
-                    // Longhorn's `Scheduled` condition cannot decide this, because a drain sets it too.
-                    if *wanted > hosts.len() && healthy == hosts {
-                        // No copy is missing that waiting could restore.
-                        self.warnings
-                            .extend((healthy.len() == 1).then_some(Warning::SingleLonghornNode));
-                        continue;
-                    }
-                    let lacking = hosts
-                        .difference(&healthy)
-                        .next()
-                        .filter(|_| *wanted >= hosts.len());
-                    let lacking = lacking
-                        .map(|host| format!(", and none on Longhorn's Node {host}"))
-                        .unwrap_or_default();
-                    problem.cause = format!(
-                        "{}, with {} of {wanted} replicas healthy{lacking}",
-                        problem.cause,
-                        healthy.len()
-                    );
-                }
-            }
-            self.problems.push(problem);
-        }
     }
 
     /// `orphans` are the OSD pods of removed Nodes.

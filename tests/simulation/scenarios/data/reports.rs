@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::volume::{Layout, Replica, Volume, WORKERS, is_online};
 use crate::api::resources::{
-    CEPH_CLUSTER, CEPH_POOL, LONGHORN_NODE, LONGHORN_REPLICA, LONGHORN_VOLUME, POD, Resource,
+    CEPH_CLUSTER, CEPH_POOL, LONGHORN_NODE, LONGHORN_REPLICA, LONGHORN_VOLUME, NODE, POD, Resource,
 };
 use crate::clock;
 use crate::scenarios::steps::{bind_local_volume, bind_volume};
@@ -31,7 +31,10 @@ pub async fn install(world: &World, volume: &Volume) {
             "provisioning": {"diskSelector": {"match": "disk.dev_path == '/dev/sda'"}, "minSize": "1GiB"},
             "encryption": {"provider": "luks2", "keys": [{"slot": 0, "tpm": {}, "lockToState": true}]},
         })),
-        Layout::DetachedLonghorn | Layout::AttachedLonghorn | Layout::ShortLonghorn => {
+        Layout::DetachedLonghorn
+        | Layout::AttachedLonghorn
+        | Layout::ShortLonghorn
+        | Layout::FullLonghorn => {
             csi("driver.longhorn.io");
             replicas(world, volume);
         }
@@ -70,7 +73,10 @@ pub async fn install(world: &World, volume: &Volume) {
 /// Writes the reports that are due in this `second`.
 pub fn update(world: &World, volume: &Volume, second: u64) {
     match volume.layout {
-        Layout::DetachedLonghorn | Layout::AttachedLonghorn | Layout::ShortLonghorn => {
+        Layout::DetachedLonghorn
+        | Layout::AttachedLonghorn
+        | Layout::ShortLonghorn
+        | Layout::FullLonghorn => {
             if second.is_multiple_of(30) {
                 disks(world, volume.layout);
             }
@@ -109,28 +115,30 @@ fn put(world: &World, resource: Resource, name: &str, patch: &Value) {
     );
 }
 
-/// The disks are on EPHEMERAL. After a wipe, Longhorn registers a disk with a new UUID.
-fn disk(world: &World, name: &str) -> String {
-    format!(
-        "{name}-{}",
-        world
-            .calls("Reset")
-            .iter()
-            .filter(|reset| *reset == name)
-            .count()
-    )
+fn disk(name: &str) -> String {
+    format!("{name}-0")
 }
 
-/// Only the manager on a Node reports its disks, so the report of an offline Node stays as it was.
+/// Longhorn keeps the Node of a removed machine, and the UUID of a disk that a wipe has replaced.
+/// The report of an offline Node stays as it was.
 fn disks(world: &World, layout: Layout) {
-    for name in layout.hosts().iter().filter(|name| is_online(world, name)) {
-        let uuid = disk(world, name);
+    for name in layout.hosts() {
+        let is_wiped = world.calls("Reset").iter().any(|reset| reset == name);
+        let reasons = match world.object(NODE, name) {
+            None => ["KubernetesNodeGone", "NodeNotReady"],
+            Some(_) if !is_online(world, name) => continue,
+            Some(_) if is_wiped => ["", "DiskFilesystemChanged"],
+            Some(_) => ["", ""],
+        };
+        let [node, device] = reasons.map(|reason| {
+            let status = if reason.is_empty() { "True" } else { "False" };
+            json!([{"type": "Ready", "status": status, "reason": reason, "lastTransitionTime": clock::stamp()}])
+        });
         let old = world.object(LONGHORN_NODE, name);
-        if old.is_none_or(|old| old["status"]["diskStatus"]["default"]["diskUUID"] != uuid) {
-            let ready =
-                json!({"type": "Ready", "status": "True", "lastTransitionTime": clock::stamp()});
-            let status =
-                json!({"diskStatus": {"default": {"diskUUID": uuid, "conditions": [ready]}}});
+        let old = old.map(|old| old["status"]["diskStatus"]["default"]["conditions"].clone());
+        if old.is_none_or(|old| old[0]["reason"] != reasons[1]) {
+            let disks = json!({"default": {"diskUUID": disk(name), "conditions": device}});
+            let status = json!({"conditions": node, "diskStatus": disks});
             put(world, LONGHORN_NODE, name, &json!({"status": status}));
         }
     }
@@ -146,13 +154,13 @@ fn replicas(world: &World, volume: &Volume) {
                 continue;
             }
             Some(copy) => json!({
-                "volumeName": "stored", "nodeID": name, "diskID": disk(world, name), "failedAt": "",
+                "volumeName": "stored", "nodeID": name, "diskID": disk(name), "failedAt": "",
                 "healthyAt": if *copy == Replica::Current { clock::stamp() } else { String::new() },
             }),
         };
         put(world, LONGHORN_REPLICA, name, &json!({"spec": spec}));
     }
-    let wanted = if volume.layout == Layout::ShortLonghorn {
+    let wanted = if matches!(volume.layout, Layout::ShortLonghorn | Layout::FullLonghorn) {
         3
     } else {
         2

@@ -26,6 +26,8 @@ pub enum Layout {
     Ceph,
     /// Three replicas are wanted, but only two workers have a disk.
     ShortLonghorn,
+    /// Three replicas, on all three workers.
+    FullLonghorn,
     /// A pool with one replica, without Ceph's warning.
     CephOneCopy,
     /// A pool with the failure domain `osd`, whose copies are on one worker.
@@ -37,7 +39,7 @@ pub enum Layout {
 }
 
 impl Layout {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Local,
         Self::DirectoryVolume,
         Self::LockedVolume,
@@ -45,6 +47,7 @@ impl Layout {
         Self::AttachedLonghorn,
         Self::Ceph,
         Self::ShortLonghorn,
+        Self::FullLonghorn,
         Self::CephOneCopy,
         Self::CephOsdDomain,
         Self::CephOneHost,
@@ -63,8 +66,18 @@ impl Layout {
             Self::DetachedLonghorn | Self::AttachedLonghorn | Self::ShortLonghorn | Self::Ceph => {
                 &WORKERS[..2]
             }
-            Self::CephMonitors => &WORKERS,
+            Self::FullLonghorn | Self::CephMonitors => &WORKERS,
         }
+    }
+
+    pub fn is_longhorn(self) -> bool {
+        matches!(
+            self,
+            Self::DetachedLonghorn
+                | Self::AttachedLonghorn
+                | Self::ShortLonghorn
+                | Self::FullLonghorn
+        )
     }
 
     /// Whether writes continue, so that an offline copy falls behind.
@@ -193,7 +206,11 @@ impl Volume {
             };
         }
         let is_free = |name: &&str| {
+            // Longhorn does not use the new disk of a reinstalled machine until a user adds that disk.
+            let is_refused =
+                self.layout.is_longhorn() && world.calls("Reset").iter().any(|reset| reset == name);
             !self.copies.contains_key(name)
+                && !is_refused
                 && is_online(world, name)
                 && world.object(MACHINE, name).is_some()
         };

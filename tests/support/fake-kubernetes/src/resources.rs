@@ -57,6 +57,7 @@ resources! {
     LONGHORN_NODE = "longhorn.io/v1beta2" "Node" "nodes" true;
     LONGHORN_REPLICA = "longhorn.io/v1beta2" "Replica" "replicas" true;
     VIRTUAL_MACHINE = "kubevirt.io/v1" "VirtualMachineInstance" "virtualmachineinstances" true;
+    LONGHORN_SETTING = "longhorn.io/v1beta2" "Setting" "settings" true;
     LONGHORN_SHARD = "longhorn.io/v1beta2" "Shard" "shards" true;
 }
 
@@ -109,6 +110,7 @@ impl Resource {
             "tcp" => PATCH.plural,
             "pdb" => BUDGET.plural,
             "nodes.longhorn.io" => return Some(LONGHORN_NODE),
+            "settings.longhorn.io" => return Some(LONGHORN_SETTING),
             word => word.split('.').next()?,
         };
         let is_named = |r: &&Self| r.plural == plural || r.kind.eq_ignore_ascii_case(word);

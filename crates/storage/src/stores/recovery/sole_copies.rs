@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::{Problem, Recovery, Unrecovered};
-use crate::stores::longhorn::is_healthy;
+use crate::stores::longhorn::{is_healthy, ready_disks};
 use crate::stores::text;
 
 impl Recovery {
@@ -18,10 +18,7 @@ impl Recovery {
         reported: &[Value],
         hosts: usize,
     ) {
-        let disks: BTreeSet<_> = (reported.iter())
-            .filter_map(|host| host["status"]["diskStatus"].as_object())
-            .flat_map(|disks| disks.values().map(|disk| text(disk, "/diskUUID")))
-            .collect();
+        let disks: BTreeSet<_> = reported.iter().flat_map(ready_disks).collect();
         let mut holders = BTreeMap::<_, BTreeSet<_>>::new();
         for replica in replicas.iter().filter(|replica| is_healthy(replica)) {
             // Longhorn fails a detached volume's replica only at the next attach, even if its disk is gone.

@@ -53,6 +53,32 @@ fn longhorn_volumes_decide_before_their_replicas() {
 }
 
 #[test]
+fn the_replicas_of_a_longhorn_volume_decide_until_its_engine_has_reported() {
+    for (state, robustness, failed_at, host, expected) in [
+        ("attached", "healthy", "t", "True", "degraded"),
+        ("attaching", "unknown", "", "True", "recovered"),
+        ("attached", "unknown", "", "True", "recovered"),
+        ("attached", "unknown", "t", "True", "degraded"),
+        ("attached", "unknown", "", "False", "unknown"),
+    ] {
+        let status = json!({"state": state, "robustness": robustness, "currentNodeID": "user"});
+        let volume =
+            json!({"metadata": {"name": "v"}, "spec": {"numberOfReplicas": 2}, "status": status});
+        let replicas = ["", failed_at].map(|at| {
+            json!({"spec": {"volumeName": "v", "nodeID": "worker-1", "healthyAt": "t", "failedAt": at}})
+        });
+        let conditions = json!([{"type": "Ready", "status": host}]);
+        let user = json!({"metadata": {"name": "user"}, "spec": {"disks": {"d": {}}}, "status": {"conditions": conditions}});
+        let claims = [("v", "work/db".into())];
+        assert_eq!(
+            verdict(|r| r.add_longhorn(&claims, &[volume], &replicas, &[user])),
+            expected,
+            "{status} {failed_at} {host}"
+        );
+    }
+}
+
+#[test]
 fn ceph_needs_ready_daemons_and_a_clean_status_from_after_their_start() {
     let at = |minute: u8| format!("2026-01-01T00:{minute}:00Z");
     for (warning, ready, checked, expected) in [
