@@ -15,7 +15,7 @@ permissions:
 
 env:
   # The values of NEEDS in shards.txt that run Talos.
-  LAB: talos|cluster|cilium|checkout|debug-image|qemu
+  LAB: talos|cluster|cilium|longhorn|checkout|debug-image|qemu
 
 jobs:
   shards:

@@ -15,6 +15,7 @@ LAB := $(CURDIR)/target/lab
 LAB_TESTS := $(WITH_PROGRAMS) $(TESTS) --test real -- --nocapture --test-threads=1
 WITH_CLUSTER := source tests/support/go/cluster-env.sh &&
 WITH_CILIUM := ICHOR_CILIUM=$$(tests/support/go/build-cilium.sh) && export ICHOR_CILIUM &&
+WITH_LONGHORN := ICHOR_LONGHORN=$$(tests/support/go/build-longhorn.sh) && export ICHOR_LONGHORN &&
 
 # Checks the host before anything is built.
 lab:
@@ -36,7 +37,7 @@ cluster: lab-release
 	$(WITH_CLUSTER) $(if $(filter --cilium,$(CLUSTER_FLAGS)),$(WITH_CILIUM)) target/debug/cluster $(CLUSTER_NODES) $(CLUSTER_FLAGS)
 
 cluster-test: lab-lint lab-release
-	$(WITH_CLUSTER) $(if $(filter cilium%,$(or $(FILTER),cilium)),$(WITH_CILIUM)) $(TESTS) --test real -- --nocapture --test-threads=$(CLUSTER_JOBS) cluster::$(FILTER) $(REPORT)
+	$(WITH_CLUSTER) $(if $(filter cilium%,$(or $(FILTER),cilium)),$(WITH_CILIUM)) $(if $(filter longhorn%,$(or $(FILTER),longhorn)),$(WITH_LONGHORN)) $(TESTS) --test real -- --nocapture --test-threads=$(CLUSTER_JOBS) cluster::$(FILTER) $(REPORT)
 	@sed -n 's/^proof:/ /p' "$(LAB)"/cluster-$(subst ::,-,$(FILTER))*/transcript.txt
 
 # Prints the pauses of each client and the duration of each step. UPDATE=1 rewrites the chart in the

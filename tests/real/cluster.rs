@@ -11,6 +11,7 @@ mod data;
 mod forms;
 mod import;
 mod judge;
+mod longhorn;
 mod membership;
 mod migration;
 mod mistakes;

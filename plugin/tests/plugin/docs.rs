@@ -19,10 +19,11 @@ const TYPING: [&str; 6] = [
 ];
 
 /// The sections that `make cluster-test` runs. An empty heading stands for the whole page.
-const ON_REAL_TALOS: [(&str, &str); 3] = [
+const ON_REAL_TALOS: [(&str, &str); 4] = [
     ("README.md", "Install"),
     ("docs/install.md", "Install"),
     ("docs/rotate-ca.md", ""),
+    ("docs/reference/removal.md", "Longhorn after"),
 ];
 
 /// Documented commands that no test runs verbatim, each with the reason.

@@ -24,7 +24,7 @@ use super::{
 };
 
 const OLD: &str = "v1.13.9";
-const NEW: &str = "v1.14.1";
+pub const NEW: &str = "v1.14.1";
 const KUBERNETES: &str = "v1.34.3";
 
 pub fn old_talos(control_planes: usize) -> Layout {

@@ -99,7 +99,7 @@ prepare() {
     ;;
   cross) for platform in arm64 windows macos; do tests/real/platforms/build.sh $platform; done ;;
   talos) make lab-lint ;;
-  cluster | cilium | checkout | debug-image)
+  cluster | cilium | longhorn | checkout | debug-image)
     if [ "$1" = debug-image ]; then
       deploy/image.sh debug "$(go env GOARCH)"
       make lab-release CLUSTER_IMAGE=target/image/debug.tar
@@ -108,6 +108,7 @@ prepare() {
     fi
     [ "$1" != checkout ] || make install CARGO_INSTALL_ROOT=target/lab
     [ "$1" != cilium ] || provide ICHOR_CILIUM tests/support/go/build-cilium.sh
+    [ "$1" != longhorn ] || provide ICHOR_LONGHORN tests/support/go/build-longhorn.sh
     # shellcheck source=tests/support/go/cluster-env.sh
     source tests/support/go/cluster-env.sh
     ;;
