@@ -32,10 +32,15 @@ impl Seal for Unencrypted {
     }
 }
 
+/// Accepts every guarded change, and every loss by a move between two forms, so that each patch is merged.
+fn consents() -> Vec<&'static str> {
+    guarded_paths().chain(["cluster", "machine"]).collect()
+}
+
 fn said(name: usize, text: &str) -> ParsedPatch {
     let patch = json!({
         "apiVersion": "ichor.maesh.dev/v1alpha1", "kind": "TalosConfigPatch", "metadata": {"name": name.to_string()},
-        "spec": {"clusterRef": {"name": "demo"}, "target": {"machines": ["m"]}, "patch": text, "allow": guarded_paths().collect::<Vec<_>>()},
+        "spec": {"clusterRef": {"name": "demo"}, "target": {"machines": ["m"]}, "patch": text, "allow": consents()},
     });
     let mut said = ParsedPatch::new(serde_json::from_value(patch).unwrap());
     said.entries = said.entries.or_else(|_| {
