@@ -97,7 +97,7 @@ impl Pods {
             {
                 tally.controller = match Box::pin(self.controller(&owner)).await {
                     Err(error) if error.is_forbidden() => Controller::Forbidden,
-                    read => read?.unwrap_or_default(),
+                    read => read?.unwrap_or(Controller::Deleted),
                 };
             }
         }
@@ -108,7 +108,7 @@ impl Pods {
         let (namespace, name) = (&owner.namespace, &owner.name);
         Ok(match owner.kind.as_str() {
             // Anyone who can create a pod chooses the name of its owner.
-            _ if !is_object_name(name) => None,
+            _ if !is_object_name(name) => Some(Controller::Unknown),
             "ReplicaSet" => {
                 let found = self.reader.get::<ReplicaSet>(namespace, name).await?;
                 found.map(|set| {
@@ -128,7 +128,7 @@ impl Pods {
                     replicas: set.spec.and_then(|spec| spec.replicas).unwrap_or(1),
                 })
             }
-            _ => None,
+            _ => Some(Controller::Unknown),
         })
     }
 

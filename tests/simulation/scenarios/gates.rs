@@ -11,7 +11,7 @@ use super::steps::{
     store, unlocked,
 };
 use crate::api::resources::{
-    DEPLOYMENT, LONGHORN_REPLICA, LONGHORN_VOLUME, NODE, OPERATION, PATCH, POD, VOLUME,
+    DEPLOYMENT, LONGHORN_REPLICA, LONGHORN_VOLUME, NODE, OPERATION, PATCH, POD, REPLICA_SET, VOLUME,
 };
 use crate::api::text;
 use crate::scenarios::steps::advises;
@@ -137,6 +137,26 @@ fn unknown_or_rebuilding_storage_holds_the_rollout_until_it_recovers_or_is_waive
             .await;
         completes(world).await;
     });
+}
+
+/// Rook scales down and then deletes the Deployment of a monitor whose machine returns slowly.
+#[test]
+fn the_next_machine_does_not_wait_for_a_workload_that_was_deleted_or_scaled_down() {
+    for is_deleted in [false, true] {
+        on_workers(2, async |world| {
+            run_on(world, "web", "worker-1").await;
+            let set = json!({"metadata": {"name": "web"}, "spec": {"replicas": 1}});
+            world.api.create(REPLICA_SET, "default", set);
+            reboot_all(world, "roll", &WORKERS);
+            world.reach("after-Reboot", "worker-1").await;
+            world.edit(DEPLOYMENT, "web", json!({"spec": {"replicas": 0}}));
+            if is_deleted {
+                delete(world, REPLICA_SET, "web");
+            }
+            completes(world).await;
+            assert_eq!(world.events("WorkloadsNotReady"), [""; 0]);
+        });
+    }
 }
 
 #[test]

@@ -96,7 +96,7 @@ fn shortfall(workload: &EvictedWorkload, current: &Tally) -> Option<String> {
     let mut phases = current.unready.keys().map(|pod| pod.phase);
     let is_replaced = REPLACING.contains(&workload.kind.as_str())
         || phases.clone().any(|phase| phase <= Phase::Broken);
-    if current.ready >= workload.ready || !is_replaced {
+    if current.ready >= workload.ready || !is_replaced || current.is_complete() {
         return None;
     }
     let (name, is_missing) = (owner(workload), current.unready.is_empty());

@@ -41,9 +41,10 @@ pub struct Tally {
 /// The state of a ReplicaSet or StatefulSet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Controller {
-    /// It was not read, does not exist, or has another kind.
+    /// It was not read, or has another kind.
     #[default]
     Unknown,
+    Deleted,
     Forbidden,
     ReplicaSet {
         replicas: i32,
@@ -62,6 +63,15 @@ impl Tally {
             Controller::ReplicaSet { replicas, .. } | Controller::StatefulSet { replicas } => {
                 self.ready < replicas
             }
+            Controller::Unknown | Controller::Deleted | Controller::Forbidden => false,
+        }
+    }
+
+    /// Whether the controller was deleted or scaled down, so that no further pod can become Ready.
+    pub fn is_complete(&self) -> bool {
+        match self.controller {
+            Controller::ReplicaSet { .. } | Controller::StatefulSet { .. } => !self.is_short(),
+            Controller::Deleted => self.unready.is_empty(),
             Controller::Unknown | Controller::Forbidden => false,
         }
     }
