@@ -4,6 +4,7 @@
 
 mod daemons;
 mod hosts;
+mod operator;
 mod pools;
 mod rook;
 

@@ -149,6 +149,13 @@ mon warn on pool no redundancy = false
     pub async fn start(&self, Daemon { kind, id, host }: &Daemon) -> Child {
         let is_new = std::fs::create_dir(self.path(&format!("{kind}.{id}"))).is_ok();
         if *kind == "mon" {
+            if is_new && !MONITORS.contains(id) {
+                self.must("ceph mon getmap -o current").await;
+                self.must(&format!("ceph-mon --mkfs -i {id} --monmap current"))
+                    .await;
+                let address = format!("v2:127.0.0.1:{}", free_port().unwrap());
+                return self.spawn(&format!("ceph-mon -f -i {id} --public-addrv [{address}]"));
+            }
             if is_new {
                 self.must(&format!("ceph-mon --mkfs -i {id} --monmap map"))
                     .await;

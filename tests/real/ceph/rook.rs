@@ -1,21 +1,24 @@
 //! A stand-in for Rook: its objects, its copy of Ceph's status and its PodDisruptionBudgets.
 //!
-//! The intervals and the rules for the budgets are those of Rook in August 2026. The stand-in sets no
-//! `noout` flag, and moves no monitor to another Node.
+//! The intervals, the budgets and the `noout` flag follow Rook in December 2026.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ichor_test_env::rollout::kubectl;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use kube::Api;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
+use super::Lab;
 use super::daemons::Daemon;
-use super::{HOSTS, Lab};
 
 const STATUS_INTERVAL: Duration = Duration::from_mins(1);
 const MONITOR_INTERVAL: Duration = Duration::from_secs(45);
 const OSD_INTERVAL: Duration = Duration::from_secs(15);
+const MAINTENANCE: Duration = Duration::from_mins(30);
 
 impl Lab<'_> {
     /// Creates or replaces an object, and returns its UID.
@@ -169,11 +172,12 @@ impl Lab<'_> {
     /// Never returns. This budget has no owner, and closes while a monitor is outside the quorum.
     pub async fn protect_monitors(&self) {
         loop {
-            if let Some(quorum) = self.status().await["quorum"].as_array() {
+            let status = self.status().await;
+            if let Some(quorum) = status["quorum"].as_array() {
                 self.budget(
                     "rook-ceph-mon-pdb",
                     json!({"app": "rook-ceph-mon"}),
-                    quorum.len() - 2,
+                    (status["monmap"]["num_mons"] == quorum.len()).into(),
                     None,
                 )
                 .await;
@@ -183,53 +187,106 @@ impl Lab<'_> {
     }
 
     /// Never returns. From a stopped OSD until the data is clean, only that host may be drained.
+    ///
+    /// If the Node is cordoned or deleted, the host also gets the flag `noout`, and the budgets stay until
+    /// the OSD runs again or is purged.
     pub async fn protect_osds(&self, owner: &str) {
-        let mut applied = None;
+        let (mut applied, mut flagged) = (None, None);
+        // The host that may be drained, and when its drain was noticed.
+        let mut open: Option<(&str, Option<Instant>)> = None;
         loop {
             let serving = self.serving().await;
-            let down = self
-                .daemons
-                .borrow()
-                .iter()
-                .find(|own| own.kind == "osd" && !serving.contains_key(own))
-                .map(|own| own.host);
+            let mut osds = self.daemons.borrow().clone();
+            osds.retain(|daemon| daemon.kind == "osd");
+            let hosts: BTreeSet<_> = osds.iter().map(|osd| osd.host).collect();
+            let down = osds.iter().find(|osd| !serving.contains_key(osd));
             // While nothing is disrupted, Rook only watches the default budget.
             if applied == Some(None) && down.is_none() {
                 sleep(Duration::from_secs(1)).await;
                 continue;
             }
-            if applied != Some(down) && is_clean(&self.status().await) == down.is_none() {
-                let name = |host: Option<&str>| {
-                    host.map_or("rook-ceph-osd".to_owned(), |host| {
-                        format!("rook-ceph-osd-host-{host}")
-                    })
-                };
-                let all = HOSTS.map(Some).into_iter().chain([None]);
-                let (wanted, others): (Vec<_>, Vec<_>) = all.partition(|host| {
-                    if down.is_some() {
-                        host.is_some() && *host != down
-                    } else {
-                        host.is_none()
-                    }
-                });
-                for host in wanted {
-                    let labels = host.map_or(
-                        json!({"app": "rook-ceph-osd"}),
-                        |host| json!({"topology-location-host": host}),
-                    );
-                    self.budget(&name(host), labels, host.is_none().into(), Some(owner))
-                        .await;
+            let is_drained = match down {
+                Some(osd) => self.is_drained(osd.host).await,
+                None => false,
+            };
+            match down {
+                _ if is_clean(&self.status().await) => open = open.filter(|_| is_drained),
+                Some(osd) if open.is_none_or(|(host, _)| host != osd.host) => {
+                    open = Some((osd.host, is_drained.then(Instant::now)));
                 }
-                let others: Vec<_> = others.into_iter().map(name).collect();
-                kubectl(
-                    self.env,
-                    &format!("delete pdb --ignore-not-found {}", others.join(" ")),
-                )
-                .await;
-                applied = Some(down);
+                _ => {}
+            }
+            let host = open.map(|(host, _)| host);
+            if applied.replace(host) != Some(host) {
+                self.open_budgets(host, &hosts, owner).await;
+            }
+            let since = open.and_then(|(_, since)| since);
+            let wanted = host.filter(|_| since.is_some_and(|at| at.elapsed() < MAINTENANCE));
+            if flagged != wanted {
+                for (verb, host) in [("unset", flagged), ("set", wanted)] {
+                    let Some(host) = host else { continue };
+                    let command = format!("ceph osd {verb}-group noout {host}");
+                    self.ceph.must(&command).await;
+                }
+                flagged = wanted;
             }
             sleep(OSD_INTERVAL).await;
         }
+    }
+
+    async fn is_drained(&self, host: &str) -> bool {
+        let nodes = Api::<Node>::all(self.env.admin.clone());
+        let node = nodes.get_opt(host).await.unwrap();
+        node.is_none_or(|node| node.spec.and_then(|spec| spec.unschedulable) == Some(true))
+    }
+
+    /// Blocks all `hosts` but `open`. Without such a host, any one OSD may stop.
+    async fn open_budgets(&self, open: Option<&str>, hosts: &BTreeSet<&str>, owner: &str) {
+        let mut others = Vec::new();
+        for host in hosts.iter().copied().map(Some).chain([None]) {
+            let (name, labels) = match host {
+                Some(host) => (
+                    format!("rook-ceph-osd-host-{host}"),
+                    json!({"topology-location-host": host}),
+                ),
+                None => ("rook-ceph-osd".to_owned(), json!({"app": "rook-ceph-osd"})),
+            };
+            if host.is_some() == open.is_some() && (host.is_none() || host != open) {
+                self.budget(&name, labels, host.is_none().into(), Some(owner))
+                    .await;
+            } else {
+                others.push(name);
+            }
+        }
+        if !others.is_empty() {
+            let delete = format!("delete pdb --ignore-not-found {}", others.join(" "));
+            kubectl(self.env, &delete).await;
+        }
+    }
+
+    /// Replaces a monitor that is outside the quorum with one on `host`. Rook does that after ten minutes,
+    /// or twenty if the pod is not scheduled.
+    pub async fn replace_monitor(&self, old: &str, new: &'static str, host: &'static str) {
+        let deployment = format!("deployment rook-ceph-mon-{old}");
+        kubectl(self.env, &format!("scale {deployment} --replicas=0")).await;
+        self.deploy("mon", new, host).await;
+        self.until("the new monitor in the quorum", async || {
+            let names = self.status().await["quorum_names"].take();
+            names
+                .as_array()
+                .is_some_and(|all| all.contains(&new.into()))
+        })
+        .await;
+        kubectl(self.env, &format!("delete {deployment}")).await;
+        self.ceph.must(&format!("ceph mon remove {old}")).await;
+    }
+
+    /// What Rook's job for the removal of an OSD does.
+    pub async fn purge(&self, id: &str) {
+        kubectl(self.env, &format!("delete deployment rook-ceph-osd-{id}")).await;
+        let purge = format!("ceph osd purge {id} --yes-i-really-mean-it");
+        self.ceph.must(&purge).await;
+        self.daemons.borrow_mut().retain(|daemon| daemon.id != id);
     }
 }
 

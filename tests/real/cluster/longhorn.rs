@@ -119,6 +119,39 @@ fn an_upgrade_needs_no_command_and_drains_only_beside_healthy_volumes() {
     });
 }
 
+/// A volume that detaches while it is degraded no longer reports that it is degraded.
+async fn a_detached_volume_keeps_its_last_replica_online(cluster: &Cluster) {
+    const VOLUME: &str = "idle-two";
+    let allow_rebuilds = async |limit: u8| {
+        let setting = "settings.longhorn.io concurrent-replica-rebuild-per-node-limit";
+        let patch = json!({"value": limit.to_string()});
+        run(
+            cluster,
+            &format!("{KUBECTL} patch {setting} --type merge -p '{patch}'"),
+        )
+        .await;
+    };
+    set_attached(cluster, &[VOLUME], true).await;
+    until_healthy(cluster, &[VOLUME]).await;
+    allow_rebuilds(0).await;
+    let [last, other] = holders(cluster, VOLUME).await.try_into().unwrap();
+    let degrade = format!(
+        "{KUBECTL} delete replicas.longhorn.io -l longhornnode={other},longhornvolume={VOLUME}
+        {KUBECTL} wait volumes.longhorn.io {VOLUME} --for=jsonpath={{.status.robustness}}=degraded --timeout=2m"
+    );
+    run(cluster, &degrade).await;
+    set_attached(cluster, &[VOLUME], false).await;
+    let refused = format!("! kubectl ichor reboot {last} --yes 2>&1");
+    let refusal = run(cluster, &refused).await;
+    assert!(refusal.contains("Attach the volume"), "{refusal}");
+    run(cluster, &format!("kubectl ichor plan reboot {other}")).await;
+    allow_rebuilds(5).await;
+    set_attached(cluster, &[VOLUME], true).await;
+    until_healthy(cluster, &[VOLUME]).await;
+    set_attached(cluster, &[VOLUME], false).await;
+    run(cluster, &format!("kubectl ichor plan reboot {last}")).await;
+}
+
 #[test]
 fn reboots_wait_for_a_rebuild_even_after_a_power_cut() {
     with_longhorn(false, async |cluster, judge| {
@@ -150,6 +183,8 @@ fn reboots_wait_for_a_rebuild_even_after_a_power_cut() {
         until_complete(cluster, 2, 15 * MINUTE).await;
         assert_eq!(cluster.nodes.boots(FIRST_WORKER + 1).len(), 2);
         assert_eq!(*judge.early_drains.borrow(), []);
+        until_healthy(cluster, &ATTACHED).await;
+        Box::pin(a_detached_volume_keeps_its_last_replica_online(cluster)).await;
     });
 }
 
@@ -185,6 +220,7 @@ fn the_advised_commands_move_a_last_replica_and_replace_its_machine() {
         run(cluster, &add).await;
         follow_manual(cluster, "Longhorn after a reinstallation", worker).await;
         objects::until_nodes_serve(cluster).await;
+        follow_advice(cluster, &why, r#""evictionRequested":false"#).await;
         until_healthy(cluster, &ATTACHED).await;
         assert!(holders(cluster, "three").await.contains(worker));
     });
@@ -197,6 +233,8 @@ fn an_accepted_loss_of_a_last_replica_fails_the_judge() {
         objects::create(cluster, "idle-one", 1).await;
         judge.add("idle-one").await;
         until_healthy(cluster, &["idle-one"]).await;
+        let damaged = judge.damage("idle-one").await;
+        assert_eq!(judge.lost("idle-one", MINUTE).await, [damaged]);
         set_attached(cluster, &["idle-one"], false).await;
         let worker = &holders(cluster, "idle-one").await[0];
         let plan = format!("kubectl ichor plan reboot {worker} || [ $? = 4 ]");

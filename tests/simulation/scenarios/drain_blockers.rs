@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 use super::alerts::set_check;
 use super::operations::{reboot_all, until_reason};
 use super::steps::{
-    bind_volume, create, free, is_cordoned, on_workers, prints, protect, run_pod, store,
+    bind_volume, crash_agents, create, free, is_cordoned, on_workers, prints, protect, run_pod,
+    store,
 };
 use crate::api::resources::{
     DATABASE, LONGHORN_REPLICA, LONGHORN_SETTING, LONGHORN_VOLUME, NODE, POD,
@@ -140,11 +141,15 @@ fn a_longhorn_volume_that_follows_its_evicted_pod_does_not_undo_the_drain() {
         let csi = json!({"driver": "driver.longhorn.io", "volumeHandle": "stored"});
         bind_volume(world, json!({"csi": csi}));
         world.types("kubectl ichor reboot worker-1").await;
-        world.reach("cordon", "worker-1").await;
+        assert!(is_cordoned(world, "worker-1"));
         let moving = json!({"state": "attaching", "robustness": "unknown"});
         world.edit(LONGHORN_VOLUME, "stored", json!({"status": moving}));
         let failed = json!({"spec": {"failedAt": "t"}});
         world.edit(LONGHORN_REPLICA, "worker-1", failed);
+        // A new leader checks the storage again.
+        crash_agents(world);
+        clock::minutes(2).await;
+        assert!(is_cordoned(world, "worker-1"));
         free(world, "worker-1");
         assert!(
             world

@@ -118,7 +118,7 @@ pub fn drain<'r>(pod: &DrainPodStatus, hold: &Hold, reader: impl Into<Reader<'r>
         ),
         Hold::Ceph(cluster) => run(
             &format!(
-                "Rook keeps PodDisruptionBudget {name} until Ceph's data is clean and its monitors are in quorum. Do not edit the PodDisruptionBudget, because a second stopped host can stop I/O. To see the state of Ceph:"
+                "Rook keeps PodDisruptionBudget {name} until Ceph's data is clean, its monitors are in quorum, and the OSDs of removed Nodes are purged. Do not edit the PodDisruptionBudget, because a second stopped host can stop I/O. To see the state of Ceph:"
             ),
             Command::new("kubectl get cephcluster")
                 .args(cluster)
@@ -154,7 +154,7 @@ fn last_replicas(volumes: &[String], here: &str) -> Advice {
     let release = Command::new("kubectl patch")
         .object("settings.longhorn.io", "node-drain-policy")
         .merge_patch(&json!({"value": "allow-if-replica-is-stopped"}));
-    let offline = "To take the volumes offline instead, stop the pods that use them, and let Longhorn release stopped replicas:";
+    let offline = "To take the volumes offline instead, stop the pods that use them, and let Longhorn release stopped replicas. The setting applies to all volumes, so set it back to block-if-contains-last-replica afterward:";
     Advice::run(text, inspect, here).or([Advice::run(offline, release, here).risky()])
 }
 

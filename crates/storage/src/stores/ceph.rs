@@ -230,6 +230,21 @@ pub(super) fn errors(cluster: &Value) -> Vec<&str> {
     }
 }
 
+/// Says that Rook delays the rebuild of the OSDs `orphans`, if Ceph reports the flag that Rook sets for that.
+pub(super) fn delayed_rebuild(cluster: &Value, orphans: &[&Pod]) -> Option<String> {
+    let details = &cluster["status"]["ceph"]["details"];
+    // Ceph no longer reports an OSD as down once the OSD is marked out.
+    details.get("OSD_FLAGS").and(details.get("OSD_DOWN"))?;
+    let id = |pod: &&Pod| Some(pod.labels().get("osd")?.parse::<u32>().ok()?.to_string());
+    let ids = orphans
+        .iter()
+        .filter_map(id)
+        .reduce(|all, id| format!("{all} {id}"))?;
+    Some(format!(
+        ". Rook delays the rebuild after the removal of a Node, by default for 30 minutes. If that Node does not return, and every pool fits on the other hosts, start the rebuild with `ceph osd out {ids}` in Rook's toolbox"
+    ))
+}
+
 /// Outdated keys and a failed manager module do not affect the stored data.
 pub(super) fn concerns_data(error: &str) -> bool {
     !error.starts_with("AUTH_INSECURE_") && error != "MGR_MODULE_ERROR"

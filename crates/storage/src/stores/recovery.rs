@@ -167,7 +167,8 @@ impl Recovery {
                 pod.name_any()
             ))
         } else if let Some(check) = degraded {
-            recovering(format!("CephCluster {name} reports {check}"))
+            let delay = ceph::delayed_rebuild(cluster, orphans).unwrap_or_default();
+            recovering(format!("CephCluster {name} reports {check}{delay}"))
         } else if is_outdated {
             recovering(format!(
                 "Rook has not checked CephCluster {name} since its daemons restarted"

@@ -87,6 +87,15 @@ impl<'c> Judge<'c> {
         Vec::from_iter(missing)
     }
 
+    /// Overwrites the first acknowledged block of `volume`, and returns its number.
+    pub async fn damage(&self, volume: &str) -> u32 {
+        let number = *self.acknowledged.borrow()[volume].first().unwrap();
+        let other = content(number + 1);
+        let sent = self.send(volume, Message::Write, number * BLOCK, BLOCK, &other);
+        sent.await.unwrap();
+        number
+    }
+
     async fn write(&self) {
         for number in 0..u32::MAX {
             let volumes: Vec<_> = self.acknowledged.borrow().keys().copied().collect();
@@ -160,7 +169,10 @@ impl<'c> Judge<'c> {
                 if states.insert(name.to_owned(), state.clone()).as_ref() != Some(&state) {
                     self.cluster.terminal.log(format_args!("  {name}: {state}"));
                 }
-                if volume["status"]["robustness"] == "degraded" {
+                let (status, wanted) = (&volume["status"], &volume["spec"]["numberOfReplicas"]);
+                let is_short = wanted.as_u64() > Some(holders(name, &replicas).len() as u64);
+                if status["robustness"] == "degraded" || (is_short && status["state"] != "detached")
+                {
                     unhealthy.insert(name.to_owned());
                 }
             }
@@ -182,11 +194,7 @@ impl<'c> Judge<'c> {
 
     /// Records whether `volume` is offline, and describes its state.
     fn judge(&self, name: &str, volume: &Value, replicas: &[Value]) -> String {
-        let replicas = replicas.iter().filter(|r| r["spec"]["volumeName"] == name);
-        let healthy = replicas.filter(|replica| is_healthy(replica));
-        let nodes: BTreeSet<_> = healthy
-            .filter_map(|replica| replica["spec"]["nodeID"].as_str())
-            .collect();
+        let nodes = holders(name, replicas);
         let status = &volume["status"];
         let is_served = status["robustness"] != "faulted" && nodes.iter().any(|node| is_on(node));
         let written = self.acknowledged.borrow().get(name).map(BTreeSet::len);
@@ -204,6 +212,15 @@ impl<'c> Judge<'c> {
         let listed = tokio::time::timeout(Duration::from_secs(5), nodes.list(&selection)).await;
         Some(listed.ok()?.ok()?.iter().map(Node::name_any).collect())
     }
+}
+
+/// The Nodes that have a healthy replica of the volume `name`.
+fn holders<'r>(name: &str, replicas: &'r [Value]) -> BTreeSet<&'r str> {
+    let replicas = replicas.iter().filter(|r| r["spec"]["volumeName"] == name);
+    let healthy = replicas.filter(|replica| is_healthy(replica));
+    healthy
+        .filter_map(|replica| replica["spec"]["nodeID"].as_str())
+        .collect()
 }
 
 /// A node has its network namespace only while it has power.

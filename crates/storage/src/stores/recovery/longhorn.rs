@@ -23,14 +23,20 @@ impl Recovery {
         if volumes.iter().any(is_sharded) {
             self.nodes.extend(hosts.iter().copied().map(str::to_owned));
         }
-        self.add_sole_replicas(claims, volumes, replicas, reported, hosts.len());
+        let disks: BTreeSet<_> = reported.iter().flat_map(ready_disks).collect();
+        // Longhorn fails a stopped replica only when the replica cannot start, even if its disk is gone.
+        let works = |replica: &Value| {
+            is_healthy(replica)
+                && (disks.is_empty() || disks.contains(text(replica, "/spec/diskID")))
+        };
+        self.add_sole_replicas(claims, volumes, replicas, works, hosts.len());
         // The Node of each replica of a volume, and whether that replica is healthy.
         let mut copies = BTreeMap::<_, Vec<_>>::new();
         for replica in replicas {
             let node = text(replica, "/spec/nodeID");
             self.nodes.insert(node.to_owned());
             let of_volume = copies.entry(text(replica, "/spec/volumeName"));
-            of_volume.or_default().push((node, is_healthy(replica)));
+            of_volume.or_default().push((node, works(replica)));
         }
         let (volumes, reported) = (by_name(volumes), by_name(reported));
         for (handle, claim) in claims {
@@ -42,8 +48,9 @@ impl Recovery {
             let cause = format!("Longhorn volume {handle} {cause} (claim {claim})");
             let mut problem = Problem::new(state, Some(claim), cause);
             if let Some(volume) = volume.filter(|_| state == Unrecovered::Degraded) {
-                // A replacement that Longhorn cannot schedule has no Node.
-                problem.locate(copies.iter().copied().filter(|(node, _)| !node.is_empty()));
+                // A replacement that Longhorn cannot schedule has no Node, and a removed Node does not return.
+                let placed = copies.iter().filter(|(node, _)| hosts.contains(node));
+                problem.locate(placed.copied());
                 let healthy: BTreeSet<_> = copies
                     .iter()
                     .filter_map(|(node, works)| works.then_some(*node))
@@ -85,19 +92,21 @@ fn wanted(volume: &Value) -> Option<usize> {
 fn hosts<'v>(reported: &'v [Value], replicas: &'v [Value]) -> BTreeSet<&'v str> {
     let used = replicas.iter().map(|replica| text(replica, "/spec/nodeID"));
     let mut hosts: BTreeSet<_> = used.filter(|node| !node.is_empty()).collect();
+    let mut gone = BTreeSet::new();
     for host in reported {
         let name = text(host, "/metadata/name");
         let has_disks = [&host["spec"]["disks"], &host["status"]["diskStatus"]]
             .iter()
             .any(|disks| disks.as_object().is_some_and(|disks| !disks.is_empty()));
-        // Longhorn keeps the Node and the replicas of a removed machine until a user deletes them.
+        hosts.extend(has_disks.then_some(name));
         if readiness(&host["status"])["reason"] == "KubernetesNodeGone" {
-            hosts.remove(name);
-        } else if has_disks {
-            hosts.insert(name);
+            gone.insert(name);
         }
     }
-    hosts
+    // Longhorn keeps the Node and the replicas of a removed machine until a user deletes them. Such a
+    // Node still counts if the volumes would otherwise depend on one machine.
+    let present = &hosts - &gone;
+    if present.len() > 1 { present } else { hosts }
 }
 
 /// Why `volume` has not recovered, if it has not.

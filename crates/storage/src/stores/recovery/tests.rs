@@ -107,6 +107,29 @@ fn ceph_needs_ready_daemons_and_a_clean_status_from_after_their_start() {
 }
 
 #[test]
+fn ceph_names_the_osds_whose_rebuild_rook_delays() {
+    let now = "2026-01-01T00:00:00Z";
+    for (checks, is_delayed) in [
+        (&["PG_DEGRADED", "OSD_DOWN", "OSD_FLAGS"][..], true),
+        (&["PG_DEGRADED", "OSD_FLAGS"], false),
+        (&["PG_DEGRADED", "OSD_DOWN"], false),
+    ] {
+        let details: serde_json::Value = checks.iter().map(|check| (*check, json!({}))).collect();
+        let cluster = json!({"metadata": {"namespace": "rook"}, "status": {"ceph":
+            {"health": "HEALTH_WARN", "details": details, "lastChecked": now}}});
+        let pods = ["3", "4"].map(|id| {
+            let labels = json!({"app": "rook-ceph-osd", "osd": id});
+            let pod = json!({"metadata": {"namespace": "rook", "labels": labels}});
+            serde_json::from_value(pod).unwrap()
+        });
+        let mut recovery = Recovery::default();
+        recovery.add_ceph(&cluster, &pods, &pods.each_ref(), now.parse().unwrap());
+        let cause = &recovery.problems[0].cause;
+        assert_eq!(cause.contains("`ceph osd out 3 4`"), is_delayed, "{cause}");
+    }
+}
+
+#[test]
 fn mayastor_needs_every_pool_online() {
     for (status, expected) in [
         (Some("Online"), "recovered"),
@@ -178,6 +201,49 @@ fn a_degraded_longhorn_volume_passes_only_if_no_node_could_take_another_replica(
             "{wanted} {disks} {healthy}"
         );
         assert_eq!(recovery.warnings.len(), usize::from(disks == "a"));
+    }
+}
+
+/// Each Node is written as its name, the state of Longhorn's Node, and the state of its replica.
+#[test]
+fn longhorn_protects_the_last_replica_that_can_start() {
+    for (status, nodes, blocked) in [
+        ("attaching unknown", "a wiped healthy,b ready healthy", "b"),
+        ("detached unknown", "a wiped healthy,b ready healthy", "b"),
+        ("detached unknown", "a ready failed,b wiped healthy", "b"),
+        ("detached unknown", "a gone healthy,b ready healthy", "b"),
+        ("attached degraded", "a gone failed,b ready healthy", "b"),
+        (
+            "attached degraded",
+            "a gone failed,b ready failed,c ready healthy",
+            "ac",
+        ),
+        (
+            "attached degraded",
+            "a gone failed,b ready healthy,c ready healthy",
+            "",
+        ),
+    ] {
+        let (mut hosts, mut replicas, mut names) = (Vec::new(), Vec::new(), Vec::new());
+        for node in nodes.split(',') {
+            let [name, host, replica] = node.split(' ').collect::<Vec<_>>().try_into().unwrap();
+            let reason = (host == "gone").then_some("KubernetesNodeGone");
+            let ready = if host == "ready" { "True" } else { "False" };
+            let disk =
+                json!({"diskUUID": name, "conditions": [{"type": "Ready", "status": ready}]});
+            let conditions = json!([{"type": "Ready", "reason": reason}]);
+            hosts.push(json!({"metadata": {"name": name}, "status": {"conditions": conditions, "diskStatus": {"d": disk}}}));
+            let failed_at = (replica == "failed").then_some("t");
+            replicas.push(json!({"spec": {"volumeName": "v", "nodeID": name, "diskID": name, "healthyAt": "t", "failedAt": failed_at}}));
+            names.push(name);
+        }
+        let (state, robustness) = status.split_once(' ').unwrap();
+        let volume = json!({"metadata": {"name": "v"}, "spec": {"numberOfReplicas": names.len()},
+            "status": {"state": state, "robustness": robustness}});
+        let mut recovery = Recovery::default();
+        recovery.add_longhorn(&[("v", "work/db".into())], &[volume], &replicas, &hosts);
+        names.retain(|name| !recovery.endangered_by(name).is_empty());
+        assert_eq!(names.concat(), blocked, "{status}: {nodes}");
     }
 }
 
