@@ -28,7 +28,7 @@ impl std::fmt::Display for Warning {
                 "a rollout cannot see whether the volumes of {driver} are in sync. If their replicas are on Nodes, only spec.rollout.healthChecks or spec.rollout.delay protects them"
             ),
             Self::Fragile(cluster, cause) => format!("some data of CephCluster {cluster} can be offline during a reboot, because {cause}"),
-            Self::SingleLonghornNode => "only one Node has a Longhorn disk, so its volumes are offline while it reboots".to_owned(),
+            Self::SingleLonghornNode => "only one Node has a Longhorn disk, so the volumes are offline while that Node reboots".to_owned(),
             Self::Unreadable(resource) => format!("storage was only partly checked, because {resource} could not be listed"),
         }))
     }

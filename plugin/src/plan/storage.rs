@@ -75,12 +75,12 @@ pub async fn add_to(
             return;
         }
     };
-    let verb = match plan.action {
-        Some(NodeAction::Shutdown) => "shutdown",
-        _ => "reboot",
+    let (verb, flags) = match plan.action {
+        Some(NodeAction::Shutdown) => ("shutdown", "--wait-for-storage -w"),
+        _ => ("reboot", "--queue"),
     };
     let text = format!("To queue the {verb}, which starts when the storage has recovered:");
-    let queue = ichor(verb, &plan.machine).words("--wait-for-storage -w");
+    let queue = ichor(verb, &plan.machine).words(flags);
     let check = Check::new(Rule::Storage, Verdict::Wait, cause);
     plan.add_wait(check, Advice::run(text, queue, &session.here()));
 }

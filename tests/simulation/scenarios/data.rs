@@ -173,6 +173,16 @@ fn the_longhorn_node_of_a_removed_machine_blocks_no_reboot() {
 }
 
 #[test]
+fn the_only_remaining_longhorn_node_waits_and_names_the_removed_one() {
+    with_volume(Layout::ShortLonghorn, async |world| {
+        assert!(attempt(world, (Remove, "worker-1")).await);
+        clock::minutes(1).await;
+        let parts = ["worker-1, whose machine was removed", "worker-2 --queue"];
+        prints(world, "kubectl ichor plan reboot worker-2", 4, &parts).await;
+    });
+}
+
+#[test]
 fn a_rollout_names_the_disk_that_longhorn_refuses_after_a_reinstallation() {
     with_volume(Layout::FullLonghorn, async |world| {
         assert!(attempt(world, (Reinstall, "worker-1")).await);

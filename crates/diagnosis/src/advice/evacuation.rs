@@ -34,7 +34,7 @@ impl Advice {
                             &given.named(namespace),
                         )
                     };
-                    steps.push(run("Let Longhorn move the replicas to other Nodes. A queued removal then continues:", true));
+                    steps.push(run("Let Longhorn move the replicas to other Nodes. Afterward, a removal that has begun continues, or you can run the command again:", true));
                     reverses.push(run("To let Longhorn use the Node again:", false));
                 }
                 Evacuation::Ceph { namespace, osds } => {

@@ -87,11 +87,13 @@ impl Problem {
 
     /// The causes of the first few `problems`, escaped.
     pub fn list(problems: &[&Self]) -> String {
-        let causes: Vec<_> = problems
-            .iter()
-            .map(|p| ichor_text::printable(&p.cause).into_owned())
-            .collect();
-        ichor_text::abridged(&causes, crate::NAMED)
+        let causes = problems.iter().map(|p| ichor_text::printable(&p.cause));
+        // A cause can contain commas.
+        let listed = causes.take(crate::NAMED).collect::<Vec<_>>().join("; ");
+        match problems.len().saturating_sub(crate::NAMED) {
+            0 => listed,
+            more => format!("{listed}; and {more} more"),
+        }
     }
 }
 

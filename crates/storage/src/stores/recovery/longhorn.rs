@@ -99,14 +99,17 @@ fn hosts<'v>(reported: &'v [Value], replicas: &'v [Value]) -> BTreeSet<&'v str> 
             .iter()
             .any(|disks| disks.as_object().is_some_and(|disks| !disks.is_empty()));
         hosts.extend(has_disks.then_some(name));
-        if readiness(&host["status"])["reason"] == "KubernetesNodeGone" {
-            gone.insert(name);
-        }
+        gone.extend(is_gone(host).then_some(name));
     }
     // Longhorn keeps the Node and the replicas of a removed machine until a user deletes them. Such a
     // Node still counts if the volumes would otherwise depend on one machine.
     let present = &hosts - &gone;
     if present.len() > 1 { present } else { hosts }
+}
+
+/// Whether Longhorn's Node `host` has outlived its Node in Kubernetes.
+fn is_gone(host: &Value) -> bool {
+    readiness(&host["status"])["reason"] == "KubernetesNodeGone"
 }
 
 /// Why `volume` has not recovered, if it has not.
@@ -148,8 +151,11 @@ fn judge(
 
 /// Ends a sentence about a volume that needs a replica on Longhorn's Node `name`.
 fn describe_lack(name: &str, reported: Option<&&Value>) -> String {
-    let cause = match reported.map(|host| ready_disks(host).next()) {
-        Some(None) => ", which has no Ready disk",
+    let cause = match reported {
+        Some(host) if is_gone(host) => {
+            ", whose machine was removed. If the machine does not return, delete that Node in Longhorn"
+        }
+        Some(host) if ready_disks(host).next().is_none() => ", which has no Ready disk",
         _ => "",
     };
     format!(", and none on Longhorn's Node {name}{cause}")

@@ -41,7 +41,7 @@ impl Recovery {
             };
             if unprotected.contains(handle) {
                 let cause = format!(
-                    "Longhorn volume {handle} has its last healthy replica on {node} (claim {claim}). Attach the volume, so that Longhorn rebuilds it"
+                    "Longhorn volume {handle} has its last healthy replica on {node} (claim {claim}). Attach the volume by starting a pod that uses the claim, so that Longhorn rebuilds the other replicas"
                 );
                 let problem = Problem::new(Unrecovered::Degraded, Some(claim), cause);
                 self.last_replicas.entry(node).or_default().push(problem);
