@@ -84,8 +84,14 @@ impl Lab<'_> {
                         .take_if(|own| Some(&*own) != installation.as_ref())
                         .is_some()
                 {
-                    // A stopped monitor causes an election. This command returns when the others have a quorum.
-                    self.ceph.must("ceph quorum_status").await;
+                    // The others notice a stopped monitor after some seconds. During their election, Ceph refuses everything.
+                    self.until("a quorum without the monitor", async || {
+                        let names = self.status().await["quorum_names"].take();
+                        names.as_array().is_some_and(|names| {
+                            !names.is_empty() && !names.contains(&daemon.id.into())
+                        })
+                    })
+                    .await;
                     self.judge(&format!("ceph mon ok-to-stop {}", daemon.id))
                         .await;
                     std::fs::remove_dir_all(self.ceph.path(&format!("mon.{}", daemon.id))).unwrap();
