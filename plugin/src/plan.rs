@@ -12,6 +12,7 @@ pub mod hold;
 pub mod judge;
 pub mod nodes;
 pub mod pods;
+pub mod quick_restarts;
 pub mod replace;
 pub mod reset;
 pub mod rollout;

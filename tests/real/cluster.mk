@@ -41,7 +41,7 @@ cluster-test: lab-lint lab-release
 	@sed -n 's/^proof:/ /p' "$(LAB)"/cluster-$(subst ::,-,$(FILTER))*/transcript.txt
 
 # Prints the pauses of each client and the duration of each step. UPDATE=1 rewrites the chart in the
-# manual, and ICHOR_EXAMPLE_PATCH=1 first applies deploy/examples/patches/api-server-shutdown.yaml.
+# manual, and ICHOR_EXAMPLE_PATCH=1 first runs `config add-patch api-server-shutdown`.
 bench-upgrade:
 	@$(MAKE) --no-print-directory cluster-test FILTER=talos_upgrade::one_commit
 

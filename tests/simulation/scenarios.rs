@@ -46,6 +46,7 @@ mod partial_failures;
 mod patches;
 mod pins;
 mod progress;
+mod quick_restarts;
 mod reboots;
 mod recovery;
 mod released;

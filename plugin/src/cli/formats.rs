@@ -25,7 +25,8 @@ impl Command {
                 &TABLES
             }
             Self::Config(args) => match args.action {
-                ConfigAction::UpdatePatch(_)
+                ConfigAction::AddPatch(_)
+                | ConfigAction::UpdatePatch(_)
                 | ConfigAction::DeletePatch(_)
                 | ConfigAction::Apply(_) => &CHANGES,
                 _ => &DOCUMENTS,

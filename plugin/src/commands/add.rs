@@ -3,23 +3,18 @@
 
 mod validate;
 
-use std::time::Duration;
-
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use futures::future::OptionFuture;
 use ichor_api::conditions::READY;
 use ichor_api::machine::ClusterReference;
-use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosMachineSpec, names};
-use ichor_gitops::tracking::TrackingDecision;
+use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosMachineSpec};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
-use crate::actions::audit::{self, GitResult};
 use crate::actions::gated::{self, Batch};
 use crate::actions::write::Call;
-use crate::actions::write::addition::Addition;
-use crate::actions::write::gather::Gathered;
+use crate::actions::write::addition::{Addition, NewObject};
 use crate::args::cluster::OfFlag;
 use crate::args::examples;
 use crate::args::parse::{parse_label, parse_machine, parse_machine_or_node, role};
@@ -27,10 +22,10 @@ use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
 use crate::client::access;
 use crate::client::resources::{self, name_of};
 use crate::client::session::{DryRun, Session};
-use crate::git::{self, Outcome};
-use crate::plan::write::{Action, AfterWrite, PullRequest, WritePlan, plan_write};
+use crate::git::Object;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
+use crate::ui::markdown::escape;
 use crate::watch::wait;
 
 /// Add a machine to a cluster
@@ -85,28 +80,6 @@ struct Add<'a> {
     needs_configuration: Option<bool>,
 }
 
-/// What the command did, before the approval.
-struct Added {
-    /// Whether the TalosMachine exists.
-    is_live: bool,
-    overridden: bool,
-    result: &'static str,
-    git: Option<GitResult>,
-    outcome: Option<Outcome>,
-}
-
-impl Added {
-    fn live(result: &'static str) -> Self {
-        Self {
-            is_live: true,
-            overridden: false,
-            result,
-            git: None,
-            outcome: None,
-        }
-    }
-}
-
 pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u8, Error> {
     let cluster = args.scope.read(session, "status").await?;
     let configures = cluster.spec.talos.config_secret_ref.is_some();
@@ -145,23 +118,30 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
         }
         return Ok(exit::DONE);
     }
-    let added = Box::pin(this.write(exists, io)).await?;
+    let addition = Addition {
+        session,
+        object: &this,
+        exists,
+    };
+    let added = Box::pin(addition.write(io)).await?;
+    let record = addition.print(&added, io);
     let approves = !session.is_dry() && !args.no_approve && (added.is_live || session.watch);
     if approves && !session.yes && !io.in_is_terminal {
-        this.print(&added, true, io).await?;
+        io.result(record, [&this.machine]).await?;
         return Err(Error::usage(format!(
             "approving {} requires confirmation, but stdin is not a terminal. To accept the machine without comparing its fingerprint, add --yes. To approve it later, add --no-approve",
             args.name
         )));
     }
     // The approval prints the result. Only a change in Git has a record of its own.
-    let is_result = !approves || (added.git.is_some() && io.is_document());
-    this.print(&added, is_result, io).await?;
+    if !approves || (added.git.is_some() && io.is_document()) {
+        io.result(record, [&this.machine]).await?;
+    }
     if session.dry_run == DryRun::Server {
         return Ok(exit::DONE);
     }
     if !added.is_live && session.watch {
-        this.wait_for_sync(io).await?;
+        wait::for_creation(async || this.exists().await, io).await?;
     }
     if !added.is_live && !session.watch {
         io.hint(
@@ -271,96 +251,27 @@ impl Add<'_> {
             Ok(true)
         }
     }
+}
 
-    /// A new machine takes the route that a change of its TalosCluster would take.
-    async fn write(&self, exists: bool, io: &mut Io<'_>) -> Result<Added, Error> {
-        let (session, name) = (self.session, &self.machine.spec.cluster_ref.name);
-        // With --override, an earlier run may have failed to open the pull request.
-        if exists && !session.overridden {
-            return self.create(names::FIELD_MANAGER, exists, io).await;
-        }
-        let read = Gathered::read(session, Action::Upgrade, name, session.overridden).await;
-        let cluster = if let Ok(cluster) = read {
-            cluster
-        } else {
-            // Asking admission who manages the cluster needs permission to change it.
-            let object = resources::object(session, "talosclusters", "TalosCluster", name).await?;
-            let cluster = Gathered::about(session, name, object).await?;
-            if matches!(cluster.tracking, TrackingDecision::CannotTell(_))
-                && cluster.gitops().is_none()
-            {
-                if cluster.subject.is_marked() {
-                    self.print_manifest(io);
-                    return Err(Error::refused(format!(
-                        "the machine was not added, because Git appears to manage TalosCluster {name}, and you lack permission to find the repository. Commit this manifest next to the TalosCluster"
-                    )));
-                }
-                io.note(&format!("Warning: you lack permission to see whether Git manages TalosCluster {name}. If it does, also add the machine there. To print the manifest, add --dry-run."));
-                return self.create(names::FIELD_MANAGER, exists, io).await;
-            }
-            cluster
-        };
-        match plan_write(&cluster.snapshot(Action::Upgrade, None, session.overridden)) {
-            WritePlan::Direct => self.create(names::FIELD_MANAGER, exists, io).await,
-            WritePlan::Refused { message, .. } => {
-                self.print_manifest(io);
-                Err(Error::refused(message))
-            }
-            WritePlan::PullRequest(request) => {
-                validate::remotely(session, &self.machine).await?;
-                io.note(&format!("{}.", request.why));
-                let proposed = self.propose(&cluster, &request, false, io).await;
-                let outcome = proposed.map_err(|why| self.not_proposed(&why))?;
-                Ok(Added {
-                    is_live: false,
-                    git: outcome.as_ref().map(GitResult::from),
-                    outcome,
-                    ..Added::live("not created yet: the change must be synced from Git")
-                })
-            }
-            WritePlan::Override { review, then, .. } => {
-                access::require(session, &review, &[review.verb]).await?;
-                let mut added = self
-                    .create(names::OVERRIDE_FIELD_MANAGER, exists, io)
-                    .await?;
-                added.overridden = true;
-                if !exists {
-                    added.result = "created under override";
-                }
-                match then {
-                    AfterWrite::LeavePatch { notice } => {
-                        self.print_manifest(io);
-                        io.note(&format!("{notice}."));
-                        added.git = Some(GitResult::Manual);
-                    }
-                    AfterWrite::Propose(request) => {
-                        match self.propose(&cluster, &request, true, io).await {
-                            Ok(outcome) => {
-                                added.git = outcome.as_ref().map(GitResult::from);
-                                added.outcome = outcome;
-                            }
-                            Err(why) => {
-                                let next = why.next();
-                                io.note(&format!("No pull request was opened: {why}.\n{next}"));
-                                added.git = Some(GitResult::from(&why));
-                            }
-                        }
-                    }
-                }
-                Ok(added)
-            }
-        }
+impl NewObject for Add<'_> {
+    const KIND: &'static str = "TalosMachine";
+    const NOUN: &'static str = "machine";
+    const FIELDS: &'static [&'static [&'static str]] = &[
+        &["spec", "address"],
+        &["spec", "role"],
+        &["spec", "clusterRef", "name"],
+        &["spec", "nodeName"],
+    ];
+
+    fn manifest(&self) -> &Value {
+        &self.manifest
     }
 
-    async fn create(
-        &self,
-        field_manager: &str,
-        exists: bool,
-        io: &mut Io<'_>,
-    ) -> Result<Added, Error> {
-        if exists {
-            return Ok(Added::live("already exists"));
-        }
+    async fn validate(&self) -> Result<(), Error> {
+        validate::remotely(self.session, &self.machine).await
+    }
+
+    async fn create(&self, field_manager: &str, io: &mut Io<'_>) -> Result<(), Error> {
         let session = self.session;
         if !self.args.no_approve {
             let check = |verbs| access::preflight(session, "talosmachines", &self.args.name, verbs);
@@ -382,77 +293,30 @@ impl Add<'_> {
                     return Err(Error::failed(error.to_string())
                         .note("You can safely run the command again."));
                 }
+                Ok(())
             }
-            result => drop(result?),
+            result => result.map(drop),
         }
-        Ok(Added::live("created"))
     }
 
-    /// Prints the Git change on a dry run, and the manifest if no pull request can be opened.
-    async fn propose(
-        &self,
-        cluster: &Gathered,
-        request: &PullRequest,
-        overridden: bool,
-        io: &mut Io<'_>,
-    ) -> Result<Option<Outcome>, git::Error> {
-        let addition = Addition {
-            session: self.session,
-            cluster,
-            machine: &self.machine,
-            manifest: &self.manifest,
-            overridden,
+    fn describe(&self, object: &Object, overridden: bool) -> Vec<String> {
+        let state = if overridden {
+            "**The TalosMachine already exists.** Merge this pull request to make Git match the cluster. After the sync, record the approval in Git with:"
+        } else {
+            "The machine does not join until it is approved. After this pull request is merged and synced, run:"
         };
-        let proposed = Box::pin(addition.propose(request)).await;
-        let proposed = proposed.inspect_err(|_| self.print_manifest(io))?;
-        Ok(proposed.print(io))
-    }
-
-    fn not_proposed(&self, why: &git::Error) -> Error {
-        let name = &self.args.name;
-        let what = format!("{name} was not added, and no pull request was opened: {why}");
-        match why {
-            git::Error::Impossible(_) => Error::refused(format!("{what}\n{}", why.next())),
-            _ => Error::failed(what).note(format!(
-                "{}\nIn an emergency, add --override to create the TalosMachine directly.",
-                why.next()
-            )),
-        }
-    }
-
-    fn print_manifest(&self, io: &mut Io<'_>) {
-        io.out_lines(["# Add this manifest to Git."]);
-        io.out_verbatim(&ichor_yaml_edit::manifest(&self.manifest));
-    }
-
-    async fn print(&self, added: &Added, is_result: bool, io: &mut Io<'_>) -> Result<(), Error> {
-        let dry = self.session.dry_run.suffix();
-        let (name, result) = (&self.args.name, added.result);
-        let line = format!("talosmachine.{} {name:?} {result}{dry}", names::GROUP);
-        io.out_lines([&line]);
-        io.out_lines(added.outcome.iter().map(ToString::to_string));
-        let report = async {
-            let action = if added.overridden {
-                "add-override"
-            } else {
-                "add"
-            };
-            let mut record = audit::record(self.session, action, "TalosMachine", name).await;
-            record.add_outcome(added.outcome.as_ref());
-            (record.notice, record.gitops.git) = (Some(line), added.git);
-            record
-        };
-        if is_result {
-            io.result(report, [&self.machine]).await?;
-        }
-        Ok(())
-    }
-
-    /// A review can take days, so only Ctrl-C or a permanent error ends the wait.
-    async fn wait_for_sync(&self, io: &mut Io<'_>) -> Result<(), Error> {
-        io.note("Waiting for the change to be merged and synced.");
-        let exists = async || Ok(self.exists().await?.then_some(()));
-        wait::until(Duration::from_secs(2), Duration::MAX, exists).await?;
-        Ok(())
+        let approve = ichor("approve", &object.name).namespace(&object.namespace);
+        vec![
+            format!(
+                "Adds {} to cluster {} as a {}.",
+                escape(&object.to_string()),
+                escape(&self.machine.spec.cluster_ref.name),
+                self.machine.spec.role
+            ),
+            // By this line, a later pull request for the same machine finds this one and warns.
+            "- `spec.address`: see the diff".to_owned(),
+            state.to_owned(),
+            format!("    {approve}"),
+        ]
     }
 }

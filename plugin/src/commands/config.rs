@@ -1,5 +1,6 @@
 //! `kubectl ichor config`: the commands for configuration patches.
 
+pub mod add_patch;
 pub mod apply;
 pub(crate) mod clean_base;
 pub mod delete_patch;
@@ -28,6 +29,7 @@ pub struct ConfigArgs {
 #[derive(Subcommand, Clone, Debug)]
 pub enum ConfigAction {
     Diff(diff::DiffArgs),
+    AddPatch(add_patch::AddPatchArgs),
     UpdatePatch(update_patch::UpdatePatchArgs),
     DeletePatch(delete_patch::DeletePatchArgs),
     Apply(apply::ApplyArgs),
@@ -42,6 +44,7 @@ pub async fn run(session: &Session, args: &ConfigArgs, io: &mut Io<'_>) -> Resul
         ConfigAction::Diff(args) => Box::pin(diff::run(session, args, io)).await,
         ConfigAction::Apply(args) => Box::pin(apply::run(session, args, io)).await,
         ConfigAction::Plan(args) => Box::pin(plan::run(session, args, io)).await,
+        ConfigAction::AddPatch(args) => Box::pin(add_patch::run(session, args, io)).await,
         ConfigAction::UpdatePatch(args) => Box::pin(update_patch::run(session, args, io)).await,
         ConfigAction::DeletePatch(args) => Box::pin(delete_patch::run(session, args, io)).await,
         ConfigAction::Import(args) => import::run(args, None, &session.env, io),

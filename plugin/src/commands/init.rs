@@ -18,6 +18,7 @@ use crate::args::examples;
 use crate::client::access::{self, AccessReview};
 use crate::client::resources;
 use crate::client::session::Session;
+use crate::plan::quick_restarts;
 use crate::ui::error::{Error, Request, exit};
 use crate::ui::io::Io;
 use crate::view::talos_account::{self, Rejection};
@@ -79,13 +80,17 @@ pub async fn run(session: &Session, args: &InitArgs, io: &mut Io<'_>) -> Result<
         let review = AccessReview::from(&place.request("create"));
         access::refuse_if_denied(session, &review, &[review.verb]).await?;
     }
-    let mut account = None;
+    let (mut account, mut managed) = (None, None);
     let mut items = Vec::new();
     // Also start the first YAML document with a separator, so that it can be appended to a file.
     io.printed_document = true;
     for (place, object) in missing {
         if args.apply {
             place.create(session, object.clone()).await?;
+        }
+        if object["kind"] == "TalosCluster" && !args.observe {
+            let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default();
+            managed = Some((place.name.clone(), namespace.to_owned()));
         }
         let is_named = io.reference(&place.reference);
         if io.is_json() {
@@ -114,6 +119,14 @@ pub async fn run(session: &Session, args: &InitArgs, io: &mut Io<'_>) -> Result<
         let flags = session.given.flags();
         io.note(&format!(
             "To check the installation:\n  kubectl ichor doctor{flags}"
+        ));
+    }
+    if let Some((name, namespace)) = managed
+        && quick_restarts::is_lacking(session).await
+    {
+        io.note(&quick_restarts::offer(
+            &name,
+            &session.given.named(&namespace),
         ));
     }
     Ok(exit::DONE)

@@ -183,6 +183,18 @@ pub async fn for_sync(
         .map(drop)
 }
 
+/// Waits until an object that a pull request adds `exists`. A review can take days, so only Ctrl-C or a
+/// permanent error ends the wait.
+pub async fn for_creation(
+    exists: impl AsyncFn() -> Result<bool, Error>,
+    io: &mut Io<'_>,
+) -> Result<(), Error> {
+    io.note("Waiting for the change to be merged and synced.");
+    let check = async || Ok(exists().await?.then_some(()));
+    until(Duration::from_secs(2), Duration::MAX, check).await?;
+    Ok(())
+}
+
 /// Paces the attempts of a conditional write. Each status update by the agent makes one fail.
 #[derive(Default)]
 pub struct Attempts(u32);

@@ -2,7 +2,7 @@
 
 use ichor_fake_kubernetes::RequestFault;
 use ichor_fake_kubernetes::objects::object;
-use ichor_fake_kubernetes::resources::{MACHINE, SECRET, VOLUME};
+use ichor_fake_kubernetes::resources::{MACHINE, POD, SECRET, VOLUME};
 use serde_json::{Value, json};
 
 use crate::support::cluster::{DEMO, node};
@@ -629,6 +629,26 @@ fn init_prints_what_apply_creates_and_keeps_existing_objects() {
     let ran = ichor(&server, "init prod");
     assert_eq!((ran.code, ran.out.as_str()), (0, ""), "{ran:?}");
     assert!(ran.err.contains("TalosMachine worker-1"), "{}", ran.err);
+}
+
+#[test]
+fn init_offers_quick_restarts_to_a_managed_cluster_that_lacks_them() {
+    for (flag, mode, is_offered) in [
+        ("--v=2", "", true),
+        ("--v=2", " --observe", false),
+        ("--shutdown-watch-termination-grace-period=2s", "", false),
+    ] {
+        let server = with_nodes();
+        let metadata = json!({"namespace": "kube-system", "labels": {"k8s-app": "kube-apiserver"}});
+        let spec = json!({"containers": [{"name": "server", "command": ["kube-apiserver", flag]}]});
+        let pod = json!({"metadata": metadata, "spec": spec});
+        server.api.put(object(POD, "kube-apiserver-cp-1", pod));
+        let ran = server.exits(0, &format!("init prod --apply{mode}"));
+        let offer =
+            "kubectl ichor config add-patch api-server-shutdown --of prod -n ichor-clusters";
+        assert_eq!(ran.err.contains(offer), is_offered, "{ran:?}");
+        assert!(server.sent("talosconfigpatches").is_empty());
+    }
 }
 
 #[test]

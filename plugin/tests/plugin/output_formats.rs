@@ -93,6 +93,14 @@ pub const CASES: &[(&str, &[&str], bool)] = &[
     ),
     ("undo", &["o -y", "o -w -y", "o --dry-run"], true),
     ("report", &["--file FILE.report"], false),
+    (
+        "config add-patch",
+        &[
+            "api-server-shutdown -y",
+            "api-server-shutdown --dry-run=server",
+        ],
+        true,
+    ),
     ("config update-patch", &["p1 -f FILE"], true),
     ("config delete-patch", &["p1"], true),
     ("extensions list", &["", "--available --factory URL"], false),

@@ -111,13 +111,12 @@ async fn report_idle_cpu(when: &str) {
 }
 
 async fn apply_example_patch(cluster: &Cluster) {
-    let file = workspace_root().join("deploy/examples/patches/api-server-shutdown.yaml");
     commit(cluster, |spec| {
         spec["configuration"] = json!({"settle": "1s"});
     })
     .await;
-    let apply = format!("sed s/demo/main/ '{}' | kubectl apply -f -", file.display());
-    run(cluster, &apply).await;
+    let add = "kubectl ichor config add-patch api-server-shutdown --yes";
+    run(cluster, add).await;
     until_machines(cluster, "the patch", 15 * MINUTE, |all| {
         all.iter()
             .all(|m| reason(m, CONFIG_APPLIED) == Some("Applied"))

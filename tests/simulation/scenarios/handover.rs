@@ -72,7 +72,7 @@ fn an_upgrade_takes_the_holder_last_and_moves_the_address_once() {
             .types("kubectl ichor plan upgrade --kubernetes v1.36.4")
             .await;
         assert!(
-            !plan.contains("interrupts") && plan.contains("api-server-shutdown.yaml"),
+            !plan.contains("interrupts") && plan.contains("add-patch api-server-shutdown"),
             "{plan}"
         );
         upgrade(world);

@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::client::resources::name_of;
 use crate::client::session::Session;
+use crate::plan::quick_restarts;
 use crate::plan::upgrade::{ApiInterruption, Preview};
 use crate::ui::error::Error;
 
@@ -21,7 +22,7 @@ pub async fn describe(
     cluster: &TalosCluster,
     machines: &[TalosMachine],
 ) {
-    describe_api(preview, cluster, machines);
+    describe_api(preview, cluster, machines, &session.here());
     sort(preview, cluster, machines, &[]);
     if preview.plan.reboots() == 0 {
         return;
@@ -89,7 +90,12 @@ async fn describe_drains(
     Ok(())
 }
 
-fn describe_api(preview: &mut Preview, cluster: &TalosCluster, machines: &[TalosMachine]) {
+fn describe_api(
+    preview: &mut Preview,
+    cluster: &TalosCluster,
+    machines: &[TalosMachine],
+    here: &str,
+) {
     let control_planes: Vec<_> = machines
         .iter()
         .filter(|m| m.is_control_plane() && may_be_member(m))
@@ -140,7 +146,9 @@ fn describe_api(preview: &mut Preview, cluster: &TalosCluster, machines: &[Talos
     if servers
         .clone()
         .any(|(_, server)| !server.terminates_watches)
+        && !cluster.is_observed()
     {
-        preview.notes.push("To save about 30 seconds at each restart of an API server, first apply deploy/examples/patches/api-server-shutdown.yaml.".to_owned());
+        let offer = quick_restarts::offer(name_of(&cluster.metadata), here);
+        preview.notes.push(offer);
     }
 }

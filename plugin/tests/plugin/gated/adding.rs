@@ -1,4 +1,4 @@
-//! Tests `add` on a cluster that Git manages.
+//! Tests `add` and `config add-patch` on a cluster that Git manages.
 
 use serde_json::json;
 
@@ -59,6 +59,22 @@ fn add_opens_one_pull_request_and_continues_after_the_sync() {
         "{ran:?}"
     );
     assert_eq!(setup.requests(), 1);
+}
+
+#[test]
+fn add_patch_opens_one_pull_request_and_creates_nothing() {
+    let setup = managed(Setup::new().declares());
+    for _ in 0..2 {
+        setup.exits(0, "config add-patch api-server-shutdown --of demo --yes");
+    }
+    let (diff, title) = setup.request();
+    assert_eq!(
+        title,
+        "add TalosConfigPatch default/demo-api-server-shutdown"
+    );
+    assert!(diff.concat().contains("httpCheckFrequency: 2s"), "{diff:?}");
+    assert_eq!(setup.requests(), 1);
+    assert!(!setup.get("tcp/demo-api-server-shutdown").is_object());
 }
 
 #[test]
