@@ -99,16 +99,6 @@ pub struct Io<'a> {
     lost: Option<std::io::Error>,
 }
 
-impl std::fmt::Debug for Io<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Io")
-            .field("out_is_terminal", &self.out_is_terminal)
-            .field("in_is_terminal", &self.in_is_terminal)
-            .field("closed", &self.closed)
-            .finish_non_exhaustive()
-    }
-}
-
 impl<'a> Io<'a> {
     /// Wraps custom streams, none of which is a terminal.
     pub fn new(out: impl Write + 'a, err: impl Write + 'a, input: impl BufRead + 'a) -> Self {
