@@ -20,18 +20,6 @@ pub enum Output {
     Name,
 }
 
-impl Output {
-    /// The value as written on the command line.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Json => "json",
-            Self::Yaml => "yaml",
-            Self::Wide => "wide",
-            Self::Name => "name",
-        }
-    }
-}
-
 /// Escapes each line, so that text from an object cannot add lines or colors.
 pub fn escaped(lines: impl IntoIterator<Item = String>) -> Vec<String> {
     lines

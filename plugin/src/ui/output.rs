@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use clap::ValueEnum;
 use ichor_api::names::GROUP;
 use ichor_diagnosis::objects::name_of;
 use ichor_rules::Verdict;
@@ -68,11 +69,7 @@ pub fn blocked(io: &mut Io<'_>, error: &Error) {
         rule: error.rule(),
         message: error.text(&io.here),
     };
-    if let Some(form) = io.document_format()
-        && let Ok(text) = serialize(form, &result)
-    {
-        print_serialized(io, form, &text);
-    }
+    let _ = io.document(&result);
 }
 
 /// Serializes `value` without loss, and without characters that a terminal would act on.
@@ -123,14 +120,18 @@ impl Io<'_> {
         let Some(output) = self.output.filter(|output| !allowed.contains(output)) else {
             return Ok(());
         };
-        let formats: Vec<_> = allowed.iter().map(|form| form.as_str()).collect();
-        Err(Error::usage(if formats.is_empty() {
+        let names = |formats: &[Output]| {
+            let values = formats.iter().filter_map(ValueEnum::to_possible_value);
+            let names: Vec<_> = values.map(|value| value.get_name().to_owned()).collect();
+            names.join(", ")
+        };
+        Err(Error::usage(if allowed.is_empty() {
             format!("{command:?} does not support --output")
         } else {
             format!(
                 "{command:?} does not support --output {}; allowed formats: {}",
-                output.as_str(),
-                formats.join(", ")
+                names(&[output]),
+                names(allowed)
             )
         }))
     }

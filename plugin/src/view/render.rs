@@ -37,14 +37,6 @@ fn not_checked(subject: impl std::fmt::Display) -> String {
     format!("Not checked: {subject}")
 }
 
-pub fn word(verdict: Verdict) -> &'static str {
-    match verdict {
-        Verdict::Proceed => "Proceed",
-        Verdict::Wait => "Wait",
-        Verdict::Refuse => "Refuse",
-    }
-}
-
 /// Renders the plan and the suggested next step.
 pub fn lines(plan: &Plan, format: &Format, wide: bool) -> Vec<String> {
     let mut lines = answer(plan, format, wide);
@@ -158,7 +150,7 @@ fn tables(plan: &Plan, width: Option<usize>) -> Vec<String> {
     for check in &plan.checks {
         rules.row([
             check.rule.to_string(),
-            word(check.verdict).to_owned(),
+            format!("{:?}", check.verdict),
             number(check.before),
             number(check.after),
             check.cause.message.clone(),
@@ -231,7 +223,7 @@ impl RolloutPlan {
             let cause = plan.blocking().first().map(|c| c.cause.message.clone());
             table.row([
                 plan.machine.clone(),
-                word(plan.verdict).to_owned(),
+                format!("{:?}", plan.verdict),
                 evicted.count().to_string(),
                 cause.unwrap_or_default(),
             ]);
