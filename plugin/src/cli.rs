@@ -6,7 +6,8 @@ pub mod help;
 #[cfg(test)]
 mod tests;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
 
 use clap::error::ErrorKind;
 use clap::{ArgAction, Args, FromArgMatches as _, Parser};
@@ -147,15 +148,12 @@ fn switches_with_values(command: clap::Command) -> clap::Command {
 
 /// Returns the program name for usage lines, which depends on whether the program was run directly
 /// or through kubectl. kubectl starts plugins by their full path.
-pub fn called_as(argv0: &std::path::Path, env: &crate::ui::io::Env) -> &'static str {
+pub fn called_as(argv0: &Path, env: &crate::ui::io::Env) -> &'static str {
     const DIRECT: &str = "kubectl-ichor";
-    let stem = |path: &std::path::Path| path.file_stem().map(|s| s.to_string_lossy().into_owned());
+    let is_direct = |path: &str| Path::new(path).file_stem() == Some(OsStr::new(DIRECT));
     // A shell passes the name as typed, and sets `_` to the program that it started.
     let typed = argv0.components().count() == 1;
-    let by_shell = env
-        .get("_")
-        .and_then(|path| stem(std::path::Path::new(path)))
-        .is_some_and(|stem| stem == DIRECT);
+    let by_shell = env.get("_").is_some_and(is_direct);
     if typed || by_shell {
         DIRECT
     } else {

@@ -17,7 +17,7 @@ mod ui;
 mod view;
 mod watch;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
 use crate::cli::{Cli, completions};
@@ -48,12 +48,8 @@ pub mod internal {
 pub fn run(args: Vec<OsString>, env: &Env, io: &mut Io<'_>) -> u8 {
     io.colour = io.has_escapes && env.get("NO_COLOR").is_none() && env.get("TERM") != Some("dumb");
     let program = args.first().cloned().unwrap_or_default();
-    let stem = Path::new(&program)
-        .file_stem()
-        .map(|stem| stem.to_string_lossy().into_owned())
-        .unwrap_or_default();
     // kubectl runs this program under a second name to get completions.
-    if stem == completion::COMPLETER {
+    if Path::new(&program).file_stem() == Some(OsStr::new(completion::COMPLETER)) {
         return completions::answer_kubectl(args.get(1..).unwrap_or_default(), env, io);
     }
     // clap would take a global flag after `__complete`, such as `-n`, out of the typed words.
