@@ -121,13 +121,10 @@ impl Table {
         }
         let line = |cells: &mut dyn Iterator<Item = &str>| {
             let mut line = String::new();
-            for (column, cell) in cells.take(columns).enumerate() {
+            for (column, (cell, width)) in cells.zip(&widths).take(columns).enumerate() {
                 line.push_str(cell);
                 if column + 1 < columns {
-                    let pad = widths
-                        .get(column)
-                        .map_or(0, |w| w.saturating_sub(cell.chars().count()));
-                    line.extend(std::iter::repeat_n(' ', pad));
+                    line.extend(std::iter::repeat_n(' ', width - cell.chars().count()));
                     line.push_str(GAP);
                 }
             }

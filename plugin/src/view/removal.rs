@@ -160,9 +160,8 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
         lines.push(format!("Configuration: {}", matter.wait.message));
     }
     lines.push(place(machine, group));
-    let status = machine.status.as_ref();
     if machine.is_being_deleted() {
-        if let Some(removal) = status.and_then(|s| s.removal.as_ref()) {
+        if let Some(removal) = machine.removal() {
             let table = steps(removal, clock);
             // In a log, each step already has its line.
             if !table.is_empty() && !format.is_log() {
@@ -190,7 +189,7 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
         if let Some(found) = machine.drain_under_way().filter(|d| d.remaining > 0) {
             lines.push(format!("Drain: {}", drain::totals(found)));
         }
-        if let Some(intent) = status.and_then(|s| s.intent.as_ref()) {
+        if let Some(intent) = machine.intent() {
             lines.push(format!(
                 "{} request sent; waiting for the result.",
                 intent.step

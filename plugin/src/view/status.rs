@@ -201,11 +201,10 @@ fn transition_line(cluster: &TalosCluster, clock: Clock) -> String {
 
 /// Renders the cluster details that help with troubleshooting.
 fn details(group: &Group<'_>, cluster: &TalosCluster, clock: Clock) -> Vec<String> {
-    let status = cluster.status.as_ref();
     let control_planes = counts(group, MachineRole::ControlPlane);
     let workers = counts(group, MachineRole::Worker);
-    let etcd = etcd_line(status.and_then(|s| s.etcd.as_ref()), clock);
-    let lock = lock_line(status.and_then(|s| s.lock.as_ref()), clock);
+    let etcd = etcd_line(group.etcd(), clock);
+    let lock = lock_line(group.status().and_then(|s| s.lock.as_ref()), clock);
     vec![
         format!("Control planes:  {control_planes}"),
         format!("Workers:         {workers}"),
@@ -386,7 +385,7 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
             name_of(&running.metadata)
         )
     } else {
-        still_has_quorum(cluster)
+        still_has_quorum(group.etcd())
     };
     if !names.is_empty() {
         let rest = format!(": {}{quorum}", abridged(&names, 3));
@@ -453,8 +452,7 @@ fn activity(group: &Group<'_>) -> Option<String> {
 }
 
 /// Describes how many more voter failures etcd tolerates, if a voter is unhealthy.
-fn still_has_quorum(cluster: &TalosCluster) -> String {
-    let etcd = cluster.status.as_ref().and_then(|s| s.etcd.as_ref());
+fn still_has_quorum(etcd: Option<&EtcdStatus>) -> String {
     let Some(etcd) = etcd.filter(|etcd| etcd.healthy < etcd.voters && etcd.leader.is_some()) else {
         return String::new();
     };

@@ -129,10 +129,9 @@ impl Preview<'_> {
             )
         }));
         if !spec.following.is_empty() {
-            let names: Vec<_> = spec.following.iter().map(String::as_str).collect();
             lines.push(format!(
                 "The agent then installs the earlier target on {}, with a reboot.",
-                names.join(", ")
+                spec.following.join(", ")
             ));
         }
         if undo.talos.is_some() || undo.kubernetes.is_some() {
@@ -192,7 +191,6 @@ impl Preview<'_> {
         };
         let mut titles: Vec<_> = since.filter(stays).map(title).collect();
         titles.dedup();
-        let titles: Vec<_> = titles.iter().map(String::as_str).collect();
         (!titles.is_empty() && !change.name.is_empty())
             .then(|| format!("These later changes stay: {}.", abridged(&titles, 5)))
     }

@@ -141,19 +141,17 @@ impl Patch {
             lines.push(format!("{name} targets no approved machines."));
         }
         for group in &self.groups {
-            let machines: Vec<_> = group.machines.iter().map(String::as_str).collect();
             lines.push(format!(
                 "{name} on {}: {}",
-                count(machines.len(), "machine"),
-                abridged(&machines, 20)
+                count(group.machines.len(), "machine"),
+                abridged(&group.machines, 20)
             ));
             let mut table = Table::new(["PATH", "ACTION", "EFFECT", "NOTE"]);
             for change in &group.changes {
-                let effect = match change.action {
-                    Action::Unchanged | Action::Held | Action::Overridden | Action::Release => {
-                        "-".to_owned()
-                    }
-                    _ => format!("{:?}", change.effect),
+                let effect = if change.action.is_sent() {
+                    format!("{:?}", change.effect)
+                } else {
+                    "-".to_owned()
                 };
                 table.row([
                     change.path.clone(),
