@@ -67,11 +67,7 @@ pub async fn run(session: &Session, args: &DoctorArgs, io: &mut Io<'_>) -> Resul
         .ok_or_else(|| Error::failed("the checks did not finish within --timeout"))?;
     io.show(&checks, checks::lines(&checks))?;
     let passes = |check: &Check| matches!(check.state, State::Ok | State::Warning);
-    if checks.iter().all(passes) {
-        Ok(exit::DONE)
-    } else {
-        Ok(exit::WAIT)
-    }
+    Ok(exit::wait_if(!checks.iter().all(passes)))
 }
 
 /// Treats not-found and forbidden errors as results. Any other error ends the command.

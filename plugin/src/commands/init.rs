@@ -6,6 +6,7 @@ use clap::Args;
 use futures::future::join_all;
 use ichor_api::cluster::Mode;
 use ichor_api::{TalosCluster, names};
+use ichor_k8s::json::text;
 use k8s_openapi::api::core::v1::{Node, Secret};
 use kube::api::{Api, ApiResource, DynamicObject, PostParams};
 use kube::core::GroupVersionKind;
@@ -214,11 +215,9 @@ struct Place {
 
 impl Place {
     fn of(session: &Session, object: &Value) -> Self {
-        let text = |path| object.pointer(path).and_then(Value::as_str);
-        let kind = text("/kind").unwrap_or_default();
-        let name = text("/metadata/name").unwrap_or_default();
-        let namespace = text("/metadata/namespace");
-        let version = text("/apiVersion").unwrap_or_default();
+        let (kind, name) = (text(object, "/kind"), text(object, "/metadata/name"));
+        let namespace = object["metadata"]["namespace"].as_str();
+        let version = text(object, "/apiVersion");
         let (group, version) = version.split_once('/').unwrap_or(("", version));
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
         let client = session.client();

@@ -120,10 +120,7 @@ async fn show_object(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     let mut show = async |kind| match kind {
-        Kind::Cluster => Err(
-            Error::not_found(format!("TalosCluster {name}"), &session.namespace)
-                .preferring(resources::elsewhere(session, "status").await),
-        ),
+        Kind::Cluster => Err(resources::not_found(session, format!("TalosCluster {name}")).await),
         Kind::Machine | Kind::Node => machine::show(session, name, watch, io).await,
         Kind::Operation => operation::status(session, name, watch, io).await,
         Kind::Patch => {

@@ -88,12 +88,7 @@ async fn find(session: &Session, object: &Object) -> Result<Whereabouts, Error> 
     let gathered = of_object(session, object).await?;
     let mut found = Whereabouts {
         object: format!("{}/{}", object.kind, object.name),
-        manager: None,
-        repository: None,
-        branch: None,
-        file: None,
-        line: None,
-        notice: None,
+        ..Whereabouts::default()
     };
     match &gathered.tracking {
         TrackingDecision::Known(nobody) if !nobody.is_managed() => {

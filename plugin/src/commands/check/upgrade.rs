@@ -231,22 +231,13 @@ fn warn_of_lowering(
     let result = format!(
         "Ichor does not downgrade {component} to {to}, and starts no upgrade while a machine runs {from}"
     );
-    if component == Component::Kubernetes && to.minor() < from.minor() {
-        let message = format!(
-            "{result}. Such a machine cannot return to an earlier minor version. To see what the machines run"
-        );
-        return forecast.advise(
-            cluster.key,
-            &field(component),
-            message,
-            Command::new("kubectl ichor status"),
-        );
-    }
-    let message = format!("{result}. To return such machines, run this after the merge");
-    forecast.advise(
-        cluster.key,
-        &field(component),
-        message,
-        Command::new("kubectl ichor undo"),
-    );
+    let (advice, command) = if component == Component::Kubernetes && to.minor() < from.minor() {
+        let advice = "Such a machine cannot return to an earlier minor version. To see what the machines run";
+        (advice, "kubectl ichor status")
+    } else {
+        let advice = "To return such machines, run this after the merge";
+        (advice, "kubectl ichor undo")
+    };
+    let (message, command) = (format!("{result}. {advice}"), Command::new(command));
+    forecast.advise(cluster.key, &field(component), message, command);
 }
