@@ -13,7 +13,6 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use crate::address::NodeAddress;
 use crate::config::TalosConfig;
 use crate::error::{CallError, Kind, classify, late};
-use crate::events::EventStream;
 use crate::model::{
     AlarmKind, Disk, EtcdAlarm, EtcdMember, EtcdStatus, MachineStatus, MachineType, MemberId,
     Platform, PlatformConfig, Service, Snapshot, Stage, Version, Volume,
@@ -683,7 +682,7 @@ impl TalosClient {
 
     /// Streams the node's events. Returns once the node confirms the stream, so that no later event
     /// is missed.
-    pub async fn events(&self) -> Result<EventStream, CallError> {
+    pub async fn events(&self) -> Result<Streaming<machine::Event>, CallError> {
         let label = self.label("Events");
         let mut machine = self.machine();
         let open = async {
@@ -700,7 +699,7 @@ impl TalosClient {
             }
         };
         match timeout(self.options.read_deadline, open).await {
-            Ok(Ok(stream)) => Ok(EventStream::new(label, stream)),
+            Ok(Ok(stream)) => Ok(stream),
             Ok(Err(status)) => Err(classify(Kind::Read, &label, &status)),
             Err(_) => Err(late(Kind::Read, &label, self.options.read_deadline)),
         }

@@ -11,25 +11,12 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Streaming;
 
 use crate::client::TalosClient;
-use crate::error::{CallError, Kind, classify};
-use crate::model::{MachineStatus, Service, Stage, ended_and_starts_again};
+use crate::error::CallError;
 use crate::proto::common;
-use crate::proto::machine::{self, sequence_event, task_event};
+use crate::proto::machine::{self, phase_event, sequence_event, task_event};
 
-/// One event.
-#[derive(Debug, Clone, PartialEq)]
-pub struct TalosEvent {
-    /// Orders events in time.
-    pub id: String,
-    /// The actor ID of the call that caused the event; empty if no call did, and for `Locked`.
-    pub actor: String,
-    /// What happened.
-    pub what: What,
-}
-
-/// The payload of an event.
-#[derive(Debug, Clone, PartialEq)]
-pub enum What {
+/// The payload of an event that can show the progress of a reset.
+enum Payload {
     /// A sequence (`reset`, `reboot`, …) began, ended, or was not run.
     Sequence {
         /// The sequence's name.
@@ -41,143 +28,58 @@ pub enum What {
     Phase(String, bool),
     /// A task of a phase began (`true`) or ended.
     Task(String, bool),
-    /// A service changed.
-    Service(Service),
-    /// The machine's stage or readiness changed.
-    Machine(MachineStatus),
-    /// An event that Ichor does not decode, identified by its type URL.
-    Other(String),
 }
 
 /// What happened to a sequence.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SequenceAction {
+enum SequenceAction {
     /// The sequence started.
     Start,
-    /// The sequence ended. If it failed, a `Failed` event follows.
-    Stop,
     /// The sequence was not run, because another sequence is running.
     Locked(String),
-    /// Another sequence took over.
-    Canceled(String),
-    /// The sequence failed, and the node will reboot. A sequence that *succeeded* and ends in a
-    /// reboot also reports this: see [`is_reboot`].
+    /// Another sequence took over, or the sequence failed and the node will reboot.
     Failed(String),
-    /// No change.
-    Noop,
 }
 
 /// Whether `message` is the "failure" that ends a successful reset, reboot or shutdown.
-pub fn is_reboot(message: &str) -> bool {
+fn is_reboot(message: &str) -> bool {
     message.contains("unix.Reboot(")
 }
 
-impl From<machine::Event> for TalosEvent {
-    fn from(event: machine::Event) -> Self {
-        let data = event.data.unwrap_or_default();
-        let what = decode(&data.type_url, &data.value)
-            .unwrap_or_else(|| What::Other(data.type_url.clone()));
-        Self {
-            id: event.id,
-            actor: event.actor_id,
-            what,
-        }
-    }
-}
-
 /// Decodes an event's payload. Talos type URLs begin with `talos/runtime/`, not with a host.
-fn decode(type_url: &str, value: &[u8]) -> Option<What> {
-    match type_url.rsplit('/').next()? {
+fn decode(event: &machine::Event) -> Option<Payload> {
+    let data = event.data.as_ref()?;
+    let value = data.value.as_slice();
+    match data.type_url.rsplit('/').next()? {
         "machine.SequenceEvent" => {
             let event = machine::SequenceEvent::decode(value).ok()?;
             let action = match (event.action(), event.error) {
                 (sequence_event::Action::Start, _) => SequenceAction::Start,
-                (sequence_event::Action::Stop, _) => SequenceAction::Stop,
                 (sequence_event::Action::Noop, Some(error)) => match error.code() {
                     common::Code::Locked => SequenceAction::Locked(error.message),
-                    common::Code::Canceled => SequenceAction::Canceled(error.message),
-                    common::Code::Fatal => SequenceAction::Failed(error.message),
+                    _ if is_reboot(&error.message) => return None,
+                    common::Code::Canceled | common::Code::Fatal => {
+                        SequenceAction::Failed(error.message)
+                    }
                 },
-                (sequence_event::Action::Noop, None) => SequenceAction::Noop,
+                // If a sequence that stopped has failed, another event follows.
+                _ => return None,
             };
-            Some(What::Sequence {
+            Some(Payload::Sequence {
                 name: event.sequence,
                 action,
             })
         }
         "machine.PhaseEvent" => {
             let event = machine::PhaseEvent::decode(value).ok()?;
-            let start = event.action() == machine::phase_event::Action::Start;
-            Some(What::Phase(event.phase, start))
+            let start = event.action() == phase_event::Action::Start;
+            Some(Payload::Phase(event.phase, start))
         }
         "machine.TaskEvent" => {
             let event = machine::TaskEvent::decode(value).ok()?;
             let start = event.action() == task_event::Action::Start;
-            Some(What::Task(event.task, start))
-        }
-        "machine.ServiceStateEvent" => {
-            let event = machine::ServiceStateEvent::decode(value).ok()?;
-            let state = service_state(event.action());
-            let health = event.health.unwrap_or_default();
-            Some(What::Service(Service {
-                id: event.service,
-                crash_loops: ended_and_starts_again(state, &event.message),
-                state: state.to_owned(),
-                healthy: (!health.unknown).then_some(health.healthy),
-                message: event.message,
-            }))
-        }
-        "machine.MachineStatusEvent" => {
-            let event = machine::MachineStatusEvent::decode(value).ok()?;
-            let stage = Stage::from(event.stage);
-            let status = event.status.unwrap_or_default();
-            Some(What::Machine(MachineStatus {
-                stage,
-                ready: status.ready,
-                unmet: status
-                    .unmet_conditions
-                    .into_iter()
-                    .map(|unmet| (unmet.name, unmet.reason))
-                    .collect(),
-            }))
+            Some(Payload::Task(event.task, start))
         }
         _ => None,
-    }
-}
-
-fn service_state(action: machine::service_state_event::Action) -> &'static str {
-    use machine::service_state_event::Action as A;
-    match action {
-        A::Initialized => "Initialized",
-        A::Preparing => "Preparing",
-        A::Waiting => "Waiting",
-        A::Running => "Running",
-        A::Stopping => "Stopping",
-        A::Finished => "Finished",
-        A::Failed => "Failed",
-        A::Skipped => "Skipped",
-        A::Starting => "Starting",
-    }
-}
-
-/// A node's events from the moment that the stream was confirmed.
-#[derive(Debug)]
-pub struct EventStream {
-    label: String,
-    stream: Streaming<machine::Event>,
-}
-
-impl EventStream {
-    pub(crate) fn new(label: String, stream: Streaming<machine::Event>) -> Self {
-        Self { label, stream }
-    }
-
-    /// The next event; `None` if the node closed the stream, as it also does for a slow reader.
-    pub async fn next(&mut self) -> Result<Option<TalosEvent>, CallError> {
-        match self.stream.message().await {
-            Ok(event) => Ok(event.map(TalosEvent::from)),
-            Err(status) => Err(classify(Kind::Read, &self.label, &status)),
-        }
     }
 }
 
@@ -208,7 +110,8 @@ pub enum ResetProgress {
 /// Watches a node's events for the outcome of one reset. Open it before sending the reset.
 #[derive(Debug)]
 pub struct ResetWatch {
-    events: EventStream,
+    /// The node also closes this stream if its reader is slow.
+    events: Streaming<machine::Event>,
     /// The phase that stops the node's services has begun.
     stops_services: bool,
     /// The node has begun to stop its remaining services, including its API.
@@ -231,26 +134,22 @@ impl ResetWatch {
     pub async fn started(&mut self, actor: Option<&str>, within: Duration) -> ResetStart {
         let end = Instant::now() + within;
         loop {
-            let Ok(Ok(Some(event))) = timeout_at(end, self.events.next()).await else {
+            let Ok(Ok(Some(event))) = timeout_at(end, self.events.message()).await else {
                 return ResetStart::NotSeen;
             };
-            let ours = actor.is_some_and(|actor| event.actor == actor);
-            match event.what {
-                What::Sequence { name, action } if name == "reset" => match action {
+            let ours = actor.is_some_and(|actor| event.actor_id == actor);
+            match decode(&event) {
+                Some(Payload::Sequence { name, action }) if name == "reset" => match action {
                     SequenceAction::Start if ours => return ResetStart::Started,
                     // This event has no actor, because Talos publishes it outside the call.
-                    SequenceAction::Locked(message) if event.actor.is_empty() || ours => {
+                    SequenceAction::Locked(message) if event.actor_id.is_empty() || ours => {
                         return ResetStart::Locked(message);
                     }
-                    SequenceAction::Failed(message) | SequenceAction::Canceled(message)
-                        if ours && !is_reboot(&message) =>
-                    {
-                        return ResetStart::Failed(message);
-                    }
+                    SequenceAction::Failed(message) if ours => return ResetStart::Failed(message),
                     _ => {}
                 },
-                What::Task(_, _) | What::Phase(_, _) if ours => {
-                    self.note(&event.what);
+                Some(payload @ (Payload::Task(..) | Payload::Phase(..))) if ours => {
+                    self.note(&payload);
                     return ResetStart::Started;
                 }
                 _ => {}
@@ -263,29 +162,29 @@ impl ResetWatch {
     pub async fn services_stopping(&mut self, actor: &str, within: Duration) -> ResetProgress {
         let end = Instant::now() + within;
         while !self.stops_all {
-            let event = match timeout_at(end, self.events.next()).await {
+            let event = match timeout_at(end, self.events.message()).await {
                 Ok(Ok(Some(event))) => event,
                 Ok(Ok(None)) if self.stops_services => break,
                 _ => return ResetProgress::NotSeen,
             };
-            if event.actor != actor {
+            if event.actor_id != actor {
                 continue;
             }
-            match event.what {
-                What::Sequence {
-                    action: SequenceAction::Failed(message) | SequenceAction::Canceled(message),
+            match decode(&event) {
+                Some(Payload::Sequence {
+                    action: SequenceAction::Failed(message),
                     ..
-                } if !is_reboot(&message) => {
-                    return ResetProgress::Failed(message);
-                }
-                what => self.note(&what),
+                }) => return ResetProgress::Failed(message),
+                Some(payload) => self.note(&payload),
+                None => {}
             }
         }
         ResetProgress::ServicesStopping
     }
 
-    fn note(&mut self, what: &What) {
-        self.stops_services |= matches!(what, What::Phase(phase, true) if phase == "stopServices");
-        self.stops_all |= matches!(what, What::Task(task, true) if task == "stopAllServices");
+    fn note(&mut self, payload: &Payload) {
+        self.stops_services |=
+            matches!(payload, Payload::Phase(phase, true) if phase == "stopServices");
+        self.stops_all |= matches!(payload, Payload::Task(task, true) if task == "stopAllServices");
     }
 }

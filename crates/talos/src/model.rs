@@ -348,7 +348,7 @@ fn ended_since_prepared(events: &[machine::ServiceEvent]) -> bool {
 /// to restart forever: …`, `Runner … exited without error, going to restart it`). Talos reports
 /// such a service as `Waiting` (briefly `Running` at each start), never as `Failed`. A service that
 /// waits for its dependencies is also `Waiting`, so only the message distinguishes them.
-pub(crate) fn ended_and_starts_again(state: &str, message: &str) -> bool {
+fn ended_and_starts_again(state: &str, message: &str) -> bool {
     state == "Waiting" && message.contains("going to restart")
 }
 
