@@ -3,8 +3,9 @@
 use std::future::Future;
 use std::time::Duration;
 
-use futures::StreamExt as _;
+use bytes::Bytes;
 use futures::stream::BoxStream;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use prost::Message;
 use rustls::ClientConfig;
 use tokio::time::timeout;
@@ -23,7 +24,7 @@ use crate::proto::machine::machine_service_client::MachineServiceClient;
 use crate::proto::storage::storage_service_client::StorageServiceClient;
 use crate::proto::time::TimeRequest;
 use crate::proto::time::time_service_client::TimeServiceClient;
-use crate::proto::{cosi, machine, specs};
+use crate::proto::{common, cosi, machine, specs};
 use crate::transport::{Channel, MAX_MESSAGE, Network};
 
 const MACHINE_CONFIGS: &str = "MachineConfigs.config.talos.dev";
@@ -142,20 +143,18 @@ impl TalosClient {
         format!("{method} on {}", self.address)
     }
 
-    /// Runs a read with the read deadline, and preserves its gRPC status.
-    async fn raw<T>(
+    /// Runs a call that is safe to repeat, within `deadline`.
+    pub(crate) fn within<T>(
         &self,
         method: &str,
-        call: impl Future<Output = Result<Response<T>, Status>>,
-    ) -> Result<Result<T, Status>, CallError> {
-        match timeout(self.options.read_deadline, call).await {
-            Ok(answer) => Ok(answer.map(Response::into_inner)),
-            Err(_) => Err(late(
-                Kind::Read,
-                &self.label(method),
-                self.options.read_deadline,
-            )),
-        }
+        deadline: Duration,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> impl Future<Output = Result<T, CallError>> {
+        let label = self.label(method);
+        timeout(deadline, call).map(move |response| match response {
+            Ok(response) => response.map_err(|status| classify(Kind::Read, &label, &status)),
+            Err(_) => Err(late(Kind::Read, &label, deadline)),
+        })
     }
 
     /// Runs a read with the read deadline.
@@ -164,9 +163,23 @@ impl TalosClient {
         method: &str,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, CallError> {
-        self.raw(method, call)
-            .await?
-            .map_err(|status| classify(Kind::Read, &self.label(method), &status))
+        self.within(method, self.options.read_deadline, call)
+            .await
+            .map(Response::into_inner)
+    }
+
+    /// Starts a download within the read deadline. The chunks have no deadline.
+    pub(crate) async fn download(
+        &self,
+        method: &str,
+        call: impl Future<Output = Result<Response<Streaming<common::Data>>, Status>>,
+    ) -> Result<BoxStream<'static, Result<Bytes, CallError>>, CallError> {
+        let label = self.label(method);
+        let chunks = self.read(method, call).await?;
+        Ok(chunks
+            .map_ok(|chunk| Bytes::from(chunk.bytes))
+            .map_err(move |status| classify(Kind::Read, &label, &status))
+            .boxed())
     }
 
     /// Reads a resource's spec, and preserves the gRPC status of a failure.
@@ -181,9 +194,14 @@ impl TalosClient {
             options: None,
         };
         let mut state = self.state();
-        let answer = self.raw(coordinates.kind, state.get(request)).await?;
-        match answer {
-            Ok(answer) => self.decode(coordinates.kind, answer.resource).map(Ok),
+        let call = state.get(request).map(Ok);
+        match self
+            .within(coordinates.kind, self.options.read_deadline, call)
+            .await?
+        {
+            Ok(answer) => self
+                .decode(coordinates.kind, answer.into_inner().resource)
+                .map(Ok),
             Err(status) => Ok(Err(status)),
         }
     }
@@ -195,7 +213,7 @@ impl TalosClient {
     ) -> Result<Option<M>, CallError> {
         match self.get_raw(coordinates).await? {
             Ok(spec) => Ok(Some(spec)),
-            Err(status) if status.source_is_none() && status.code() == Code::NotFound => Ok(None),
+            Err(status) if is_from_node(&status) && status.code() == Code::NotFound => Ok(None),
             Err(status) => Err(classify(Kind::Read, &self.label(coordinates.kind), &status)),
         }
     }
@@ -379,7 +397,7 @@ impl TalosClient {
             Ok(boot) => boot.boot_id,
             // Versions without this resource type return these codes, whatever the caller's roles.
             Err(status)
-                if status.source_is_none()
+                if is_from_node(&status)
                     && matches!(status.code(), Code::NotFound | Code::PermissionDenied) =>
             {
                 match self.read_file("/proc/sys/kernel/random/boot_id").await {
@@ -424,7 +442,6 @@ impl TalosClient {
         let request = machine::ReadRequest {
             path: path.to_owned(),
         };
-        let label = self.label("Read");
         let mut machine = self.machine();
         let read = async {
             let mut chunks = machine.read(request).await?.into_inner();
@@ -434,10 +451,7 @@ impl TalosClient {
             }
             Ok(content)
         };
-        match timeout(self.options.read_deadline, read).await {
-            Ok(content) => content.map_err(|status| classify(Kind::Read, &label, &status)),
-            Err(_) => Err(late(Kind::Read, &label, self.options.read_deadline)),
-        }
+        self.within("Read", self.options.read_deadline, read).await
     }
 
     /// The hardware UUID in lower case; `None` if the firmware reports none or a placeholder.
@@ -576,15 +590,13 @@ impl TalosClient {
         struct Upstream {
             healthy: String,
         }
-        let kind = "DNSUpstreams.net.talos.dev";
-        let all = self.list("network", kind).await?.into_iter();
-        all.map(|resource| {
-            let yaml = resource.spec.unwrap_or_default().yaml_spec;
-            let upstream: Upstream = serde_saphyr::from_str(&yaml)
-                .map_err(|error| self.odd(kind, &error.to_string()))?;
-            Ok(upstream.healthy == "true")
-        })
-        .collect()
+        let upstreams: Vec<Upstream> = self
+            .yaml_specs("network", "DNSUpstreams.net.talos.dev")
+            .await?;
+        Ok(upstreams
+            .iter()
+            .map(|upstream| upstream.healthy == "true")
+            .collect())
     }
 
     /// Checks that the node can query the time server `server`.
@@ -606,7 +618,6 @@ impl TalosClient {
             r#type: kind.to_owned(),
             options: None,
         };
-        let label = self.label(kind);
         let mut state = self.state();
         let list = async {
             let mut answers = state.list(request).await?.into_inner();
@@ -616,10 +627,7 @@ impl TalosClient {
             }
             Ok(resources)
         };
-        match timeout(self.options.read_deadline, list).await {
-            Ok(resources) => resources.map_err(|status| classify(Kind::Read, &label, &status)),
-            Err(_) => Err(late(Kind::Read, &label, self.options.read_deadline)),
-        }
+        self.within(kind, self.options.read_deadline, list).await
     }
 
     /// The node's volumes.
@@ -670,7 +678,7 @@ impl TalosClient {
         // Versions without this resource return an error, which leaves only the platform to go by.
         let cmdline = match self.get_raw::<specs::KernelCmdline>(&coordinates).await? {
             Ok(cmdline) => Some(cmdline.cmdline),
-            Err(status) if status.source_is_none() => None,
+            Err(status) if is_from_node(&status) => None,
             Err(status) => return Err(classify(Kind::Read, &self.label("KernelCmdline"), &status)),
         };
         Ok(Platform {
@@ -683,7 +691,6 @@ impl TalosClient {
     /// Streams the node's events. Returns once the node confirms the stream, so that no later event
     /// is missed.
     pub async fn events(&self) -> Result<Streaming<machine::Event>, CallError> {
-        let label = self.label("Events");
         let mut machine = self.machine();
         let open = async {
             let mut stream = machine
@@ -698,32 +705,18 @@ impl TalosClient {
                 )),
             }
         };
-        match timeout(self.options.read_deadline, open).await {
-            Ok(Ok(stream)) => Ok(stream),
-            Ok(Err(status)) => Err(classify(Kind::Read, &label, &status)),
-            Err(_) => Err(late(Kind::Read, &label, self.options.read_deadline)),
-        }
+        self.within("Events", self.options.read_deadline, open)
+            .await
     }
 
     /// Streams a snapshot of etcd's database. Verify its trailing SHA-256, which is the only way to
     /// detect a truncated stream.
     pub async fn etcd_snapshot(
         &self,
-    ) -> Result<BoxStream<'static, Result<bytes::Bytes, CallError>>, CallError> {
-        let label = self.label("EtcdSnapshot");
+    ) -> Result<BoxStream<'static, Result<Bytes, CallError>>, CallError> {
         let mut machine = self.machine();
-        let chunks = self
-            .read(
-                "EtcdSnapshot",
-                machine.etcd_snapshot(machine::EtcdSnapshotRequest {}),
-            )
-            .await?;
-        Ok(chunks
-            .map(move |chunk| match chunk {
-                Ok(chunk) => Ok(bytes::Bytes::from(chunk.bytes)),
-                Err(status) => Err(classify(Kind::Read, &label, &status)),
-            })
-            .boxed())
+        let call = machine.etcd_snapshot(machine::EtcdSnapshotRequest {});
+        self.download("EtcdSnapshot", call).await
     }
 
     /// Reads the machine's identity and state within one read deadline. Fails if any read fails,
@@ -770,14 +763,8 @@ impl TalosClient {
 }
 
 /// A status from the node has no source error; a status from a connection failure has one.
-trait StatusOrigin {
-    fn source_is_none(&self) -> bool;
-}
-
-impl StatusOrigin for Status {
-    fn source_is_none(&self) -> bool {
-        std::error::Error::source(self).is_none()
-    }
+fn is_from_node(status: &Status) -> bool {
+    std::error::Error::source(status).is_none()
 }
 
 /// Determines whether the machine can get a configuration from outside its own disk.

@@ -187,19 +187,11 @@ impl TalosClient {
         _lock: &DisruptiveLock,
         deadline: Duration,
     ) -> Result<Option<String>, CallError> {
-        let label = self.label("EtcdForfeitLeadership");
         let mut machine = self.machine();
-        let answer = match timeout(
-            deadline,
-            machine.etcd_forfeit_leadership(machine::EtcdForfeitLeadershipRequest {}),
-        )
-        .await
-        {
-            Ok(Ok(answer)) => answer.into_inner(),
-            Ok(Err(status)) => return Err(classify(Kind::Read, &label, &status)),
-            Err(_) => return Err(late(Kind::Read, &label, deadline)),
-        };
+        let call = machine.etcd_forfeit_leadership(machine::EtcdForfeitLeadershipRequest {});
+        let answer = self.within("EtcdForfeitLeadership", deadline, call).await?;
         Ok(answer
+            .into_inner()
             .messages
             .into_iter()
             .next()

@@ -5,12 +5,11 @@ mod log;
 use std::time::Duration;
 
 use ichor_lock::Permit;
-use tokio::time::timeout;
 use tonic::{Response, Status, Streaming};
 
 pub use self::log::{InstallerLog, InstallerRun};
 use crate::client::{TalosClient, at};
-use crate::error::{CallError, Kind, classify, late};
+use crate::error::{CallError, Kind};
 use crate::proto::common::{ContainerDriver, ContainerdInstance, ContainerdNamespace};
 use crate::proto::machine::image_service_client::ImageServiceClient;
 use crate::proto::machine::lifecycle_service_client::LifecycleServiceClient;
@@ -96,11 +95,7 @@ impl TalosClient {
             }
             Err(Status::unavailable("the pull ended without a result"))
         };
-        let label = self.label("Pull");
-        match timeout(deadline, pull).await {
-            Ok(name) => name.map_err(|status| classify(Kind::Read, &label, &status)),
-            Err(_) => Err(late(Kind::Read, &label, deadline)),
-        }
+        self.within("Pull", deadline, pull).await
     }
 
     /// Runs the installer that [`Self::pull_image`] returned, without a reboot. The installer continues

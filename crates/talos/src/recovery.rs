@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use futures::{Stream, StreamExt as _};
 use ichor_lock::Permit;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
 
 use crate::client::TalosClient;
-use crate::error::{CallError, Kind, classify, late};
+use crate::error::{CallError, Kind, classify};
 use crate::proto::{common, machine};
 
 /// etcd's data directory.
@@ -34,7 +33,7 @@ pub struct Discovered {
 }
 
 impl TalosClient {
-    async fn yaml_specs<T: DeserializeOwned>(
+    pub(crate) async fn yaml_specs<T: DeserializeOwned>(
         &self,
         namespace: &str,
         kind: &str,
@@ -87,15 +86,10 @@ impl TalosClient {
     pub async fn etcd_database(
         &self,
     ) -> Result<BoxStream<'static, Result<Bytes, CallError>>, CallError> {
-        let label = self.label("Read");
         let request = machine::ReadRequest {
             path: ETCD_DATABASE.to_owned(),
         };
-        let chunks = self.read("Read", self.machine().read(request)).await?;
-        Ok(chunks
-            .map_ok(|chunk| Bytes::from(chunk.bytes))
-            .map_err(move |status| classify(Kind::Read, &label, &status))
-            .boxed())
+        self.download("Read", self.machine().read(request)).await
     }
 
     /// Stores a snapshot for [`Self::bootstrap_from_snapshot`]. Talos does not check it.
@@ -138,12 +132,13 @@ impl TalosClient {
 
     /// Shrinks this member's database. The member serves no requests meanwhile.
     pub async fn defragment_etcd(&self, deadline: Duration) -> Result<(), CallError> {
-        let label = self.label("EtcdDefragment");
-        let response = timeout(deadline, self.machine().etcd_defragment(())).await;
-        let response = response.map_err(|_| late(Kind::Read, &label, deadline))?;
-        response
-            .map(drop)
-            .map_err(|status| classify(Kind::Read, &label, &status))
+        self.within(
+            "EtcdDefragment",
+            deadline,
+            self.machine().etcd_defragment(()),
+        )
+        .await
+        .map(drop)
     }
 
     /// Clears all etcd alarms, including those of former members.
