@@ -504,7 +504,7 @@ fn permitted<T>(
 }
 
 /// Tries one dry-run eviction for each PodDisruptionBudget that appears to block. Its status is
-/// used instead if the caller cannot evict or the API server does not respond.
+/// used if the eviction is rejected, the caller cannot evict, or the API server does not respond.
 async fn try_budgets(
     session: &Session,
     seen: &Seen,
@@ -560,18 +560,7 @@ async fn try_eviction(session: &Session, pod: &Pod) -> Option<Tried> {
             field_manager: None,
         },
     };
-    let answer = session
-        .bounded(
-            Request::one("create", "pods/eviction", namespace, name),
-            pods.evict(name, &params),
-        )
-        .await;
-    let Err(error) = answer else {
-        return Some(Tried::Allowed);
-    };
-    let status = error.status().filter(|status| status.code == 429)?;
-    let mut causes = status.details.as_ref()?.causes.iter();
-    // A 429 without this cause means that the API server is overloaded.
-    causes.find(|cause| cause.reason == "DisruptionBudget")?;
-    Some(Tried::Refused)
+    let request = Request::one("create", "pods/eviction", namespace, name);
+    let answer = session.bounded(request, pods.evict(name, &params)).await;
+    answer.is_ok().then_some(Tried::Allowed)
 }

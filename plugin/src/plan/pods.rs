@@ -29,8 +29,6 @@ pub type BudgetKey = (String, String);
 pub enum Tried {
     /// The eviction would be admitted.
     Allowed,
-    /// The eviction would be rejected.
-    Refused,
     /// It would not, but this operator allows it once the Node is cordoned.
     UntilCordon(Operator),
 }
@@ -44,7 +42,7 @@ pub struct Seen {
     pub budgets: Option<Vec<PodDisruptionBudget>>,
     /// The machine is dead, so a PodDisruptionBudget protects no pod there that is not Ready.
     pub is_dead: bool,
-    /// The dry-run result for each PodDisruptionBudget.
+    /// The dry-run result for each PodDisruptionBudget that blocks less than its status says.
     pub tried: BTreeMap<BudgetKey, Tried>,
     /// By pod, why its virtual machine cannot leave the Node.
     pub immovable: BTreeMap<String, String>,
@@ -192,7 +190,7 @@ fn eviction(
         Forecast::Blocked(budget) => match tried.get(&key(budget)) {
             Some(Tried::Allowed) => (None, String::new()),
             Some(Tried::UntilCordon(operator)) => (None, operator.action().to_owned()),
-            _ => (
+            None => (
                 Some(key(budget).1),
                 format!("blocked by {}", explain_for(pod, budget)),
             ),

@@ -564,7 +564,7 @@ fn one_dry_run_per_pdb_overrides_its_status() {
     seen.tried = [(key.clone(), Tried::Allowed)].into();
     let (_, pods) = judge(&seen, &DrainOptions::default());
     assert!(pods.iter().all(|p| p.blocked_by.as_deref() != Some("web")));
-    seen.tried = [(key, Tried::Refused)].into();
+    seen.tried.remove(&key);
     let (_, pods) = judge(&seen, &DrainOptions::default());
     assert_eq!(pods[1].blocked_by.as_deref(), Some("web"));
 }
