@@ -146,6 +146,11 @@ impl Plan {
         blocking
     }
 
+    /// Whether the most important obstacle is data that only this machine stores.
+    pub fn is_blocked_by_data(&self) -> bool {
+        self.blocking().first().and_then(|check| check.reason()) == Some(BlockedReason::LocalData)
+    }
+
     /// Adds a `check` that waits. It decides the next step unless an earlier check blocks.
     fn add_wait(&mut self, check: Check, next: Advice) {
         self.checks.push(check);
@@ -176,8 +181,8 @@ fn exit_code(verdict: Verdict) -> u8 {
     }
 }
 
-fn highest(checks: &[Check]) -> Verdict {
-    let verdicts = checks.iter().map(|c| c.verdict);
+fn highest<'c>(checks: impl IntoIterator<Item = &'c Check>) -> Verdict {
+    let verdicts = checks.into_iter().map(|c| c.verdict);
     verdicts.max().unwrap_or(Verdict::Proceed)
 }
 

@@ -228,10 +228,7 @@ impl<'a> Remove<'a> {
                     && format!("{command} ").starts_with(&removal))
         };
         // Only an evacuation has alternatives. The last one accepts the loss, as the message below does.
-        let is_about_data = plan.blocking().first().is_some_and(|check| {
-            check.reason() == Some(ichor_api::conditions::BlockedReason::LocalData)
-        });
-        let moves = plan.next.clone().filter(|_| is_about_data);
+        let moves = plan.next.clone().filter(|_| plan.is_blocked_by_data());
         let moves = as_text(moves.and_then(|mut next| next.alternatives.pop().map(|_| next)));
         let next = as_text(
             plan.next

@@ -168,11 +168,11 @@ pub async fn plan_in(
     let allows_downtime = request.is_some_and(|o| requests::allows_downtime(o, cluster.as_ref()));
     let downtime = allows_downtime.then(|| judge::downtime(&facts)).flatten();
     checks.extend(last_node);
-    let governed = belonging(machine, cluster.as_ref()) == Belonging::Governed;
-    let touched = !judge::is_unadopted(machine);
+    let is_managed = belonging(machine, cluster.as_ref()) == Belonging::Governed
+        && !judge::is_unadopted(machine);
     let mut pods = Vec::new();
     let (mut lost, mut volumes) = (Vec::new(), Vec::new());
-    if let Some(cluster) = cluster.as_ref().filter(|_| governed && touched) {
+    if let Some(cluster) = cluster.as_ref().filter(|_| is_managed) {
         let options = cluster.drain_options(machine);
         let elsewhere = !cluster.is_local();
         let undrained = reboot
@@ -218,23 +218,22 @@ pub async fn plan_in(
         unseen.clear();
     }
     let groups = ichor_diagnosis::group(cluster.as_ref(), machines.iter(), None);
-    if let Some(lasting) = groups.first().and_then(|g| g.agents_silence(facts.clock))
-        && governed
-        && touched
+    let group = groups.first();
+    if let Some(lasting) = group.and_then(|g| g.agents_silence(facts.clock))
+        && is_managed
     {
         unseen.push(format!(
             "the current health of the machines: the agent has not reported{lasting}"
         ));
     }
-    let restored = groups.first().and_then(findings::restore_hold);
+    let restored = group.and_then(findings::restore_hold);
     let restored = restored.map(|hold| (BlockedReason::Restored, hold.wait.message));
     let untrusted = cluster
         .as_ref()
         .and_then(|cluster| cluster.untrusted_etcd());
     let untrusted = untrusted.map(|why| (BlockedReason::MultipleEtcdClusters, why.to_owned()));
     if let Some((reason, message)) = restored.or(untrusted)
-        && governed
-        && touched
+        && is_managed
     {
         checks.insert(0, Check::wait(Rule::Restored, reason, None, message));
     }
@@ -249,43 +248,33 @@ pub async fn plan_in(
         );
         checks.insert(0, Check::refuse(Rule::ObserveMode, reason, None, cause));
     }
-    let plan = Plan {
-        action,
-        reset: Reset::of(machine).filter(|_| !reboot && governed && touched),
-        ..Plan::new(name, checks, pods, unseen)
-    };
-    let format = Format::plain(session.clock(), session.given.clone());
-    let next = match blocked_pod(&plan) {
-        Some(pod) => Some(unblock(session, pod, &format).await),
-        None => groups
-            .first()
-            .map(|group| next(&plan, machine, group, &format)),
-    };
-    let is_about_data = plan
-        .blocking()
-        .first()
-        .is_some_and(|check| check.reason() == Some(BlockedReason::LocalData));
-    let evacuations = if is_about_data {
-        &kept.evacuations[..]
-    } else {
-        &[]
-    };
-    let next =
-        next.map(|next| next.after_evacuations(evacuations, cluster.as_ref(), &session.given));
     let accepted = machine.annotation(names::ACCEPT_DATA_LOSS);
-    let staged = groups.first().filter(|_| reboot);
+    let staged = group.filter(|_| reboot);
     let staged = staged.and_then(|group| group.staged_damage(machine, &group.machines));
     let staged = staged.map(|risk| risk.to_string());
     let mut plan = Plan {
+        action,
+        reset: Reset::of(machine).filter(|_| !reboot && is_managed),
         volumes,
         lost,
         keeps_data: kept.open(accepted.unwrap_or_default()).is_empty(),
         warnings: kept.warnings().chain(staged).collect(),
         downtime,
-        next,
-        ..plan
+        ..Plan::new(name, checks, pods, unseen)
     };
-    if let Some(request) = request.filter(|_| governed && touched) {
+    let format = Format::plain(session.clock(), session.given.clone());
+    let next = match blocked_pod(&plan) {
+        Some(pod) => Some(unblock(session, pod, &format).await),
+        None => group.map(|group| next(&plan, machine, group, &format)),
+    };
+    let evacuations = if plan.is_blocked_by_data() {
+        &kept.evacuations[..]
+    } else {
+        &[]
+    };
+    plan.next =
+        next.map(|next| next.after_evacuations(evacuations, cluster.as_ref(), &session.given));
+    if let Some(request) = request.filter(|_| is_managed) {
         Box::pin(storage::add_to(
             &mut plan, session, snapshot, machine, request,
         ))

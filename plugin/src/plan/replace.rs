@@ -14,9 +14,9 @@ use ichor_text::shell::Command;
 use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
 
-use super::Plan;
 use super::gather::{plan_in, recently};
 use super::snapshot::Snapshot;
+use super::{Plan, highest};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
@@ -77,12 +77,7 @@ async fn read(session: &Session, old: &str, with: Option<&str>) -> Result<Report
         ));
     }
     plan.checks.splice(0..0, obstacle);
-    plan.verdict = plan
-        .checks
-        .iter()
-        .map(|check| check.verdict)
-        .max()
-        .unwrap_or(Verdict::Proceed);
+    plan.verdict = highest(&plan.checks);
     let here = session.here();
     plan.next = match plan.blocking().first() {
         None if steps.is_empty() => None,

@@ -16,9 +16,9 @@ use ichor_text::shell::Command;
 use ichor_text::{abridged, count};
 use serde::Serialize;
 
-use super::Plan;
 use super::gather::{CONCURRENCY, plan_in};
 use super::snapshot::Snapshot;
+use super::{Plan, highest};
 use crate::client::resources::name_of;
 use crate::client::session::Session;
 use crate::ui::error::{Error, ichor};
@@ -217,11 +217,7 @@ impl RolloutPlan {
         let mut notes = notes(selected, cluster, all, here);
         // The plan of a single machine has these warnings itself.
         notes.extend(snapshot.storage_warnings().filter(|_| selected.len() > 1));
-        let verdict = machines
-            .iter()
-            .map(|plan| plan.verdict)
-            .max()
-            .unwrap_or(Verdict::Proceed);
+        let verdict = highest(machines.iter().flat_map(|plan| &plan.checks));
         let next = match machines.iter().find(|plan| plan.verdict == verdict) {
             Some(blocked) if verdict != Verdict::Proceed => match &blocked.next {
                 Some(advice) if advice.command.is_none() => advice.clone(),
