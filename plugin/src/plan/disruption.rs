@@ -1,12 +1,10 @@
 //! Plans a reboot or a shutdown, for `plan` and for the dry run of the command.
 
 use ichor_api::{TalosMachine, TalosOperation};
-use ichor_text::shell::Command;
 use serde::Serialize;
 
-use super::rollout::{RolloutPlan, plans};
+use super::rollout::RolloutPlan;
 use super::selection::Selection;
-use super::snapshot::Snapshot;
 use super::{Plan, gather};
 use crate::client::session::Session;
 use crate::ui::error::Error;
@@ -31,16 +29,7 @@ impl Disruption {
             let plan = gather::plan_for(session, machine, Some(request)).await?;
             return Ok(Self::One(Box::new(plan)));
         }
-        let snapshot = Snapshot::read(session, &request.spec.cluster_ref.name).await?;
-        let plans = plans(session, &snapshot, machines, request).await?;
-        let start = selection.append_to(Command::new("kubectl ichor reboot"));
-        let plan = RolloutPlan::new(
-            machines,
-            plans,
-            &snapshot,
-            start.words("-w"),
-            &session.here(),
-        );
+        let plan = RolloutPlan::read(session, selection, machines, request).await?;
         Ok(Self::Rollout(Box::new(plan)))
     }
 

@@ -17,6 +17,7 @@ use ichor_text::{abridged, count};
 use serde::Serialize;
 
 use super::gather::{CONCURRENCY, plan_in};
+use super::selection::Selection;
 use super::snapshot::Snapshot;
 use super::{Plan, highest};
 use crate::client::resources::name_of;
@@ -204,14 +205,17 @@ fn add_wait(plan: &mut Plan, wait: &Wait, limit: usize) {
 }
 
 impl RolloutPlan {
-    /// `machines` are the plans of the members among `selected`. `start` begins the rollout.
-    pub fn new(
+    /// Plans `request`, which `selection` has made for the `selected` machines.
+    pub async fn read(
+        session: &Session,
+        selection: Selection<'_>,
         selected: &[TalosMachine],
-        machines: Vec<Plan>,
-        snapshot: &Snapshot,
-        start: Command,
-        here: &str,
-    ) -> Self {
+        request: &TalosOperation,
+    ) -> Result<Self, Error> {
+        let snapshot = Snapshot::read(session, &request.spec.cluster_ref.name).await?;
+        let machines = plans(session, &snapshot, selected, request).await?;
+        let start = selection.append_to(Command::new("kubectl ichor reboot"));
+        let here = &session.here();
         let (cluster, all) = (snapshot.cluster.as_ref(), &snapshot.machines[..]);
         let max_unavailable = cluster.map(|c| c.max_unavailable(workers(all)));
         let mut notes = notes(selected, cluster, all, here);
@@ -224,7 +228,7 @@ impl RolloutPlan {
                 // The suggested command of one machine could start a reboot of only that machine.
                 _ => Advice::run("For details:", ichor("plan reboot", &blocked.machine), here),
             },
-            _ => Advice::run("To start the rollout:", start, here),
+            _ => Advice::run("To start the rollout:", start.words("-w"), here),
         };
         let unseen: BTreeSet<_> = machines
             .iter()
@@ -232,7 +236,7 @@ impl RolloutPlan {
             .collect();
 
         let skipped = selected.iter().filter(|m| !is_member(m));
-        Self {
+        Ok(Self {
             verdict,
             max_unavailable,
             machines,
@@ -241,6 +245,6 @@ impl RolloutPlan {
             next,
             notes,
             unseen,
-        }
+        })
     }
 }
