@@ -425,19 +425,15 @@ fn live(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -> LiveE
             })
         })
         .collect();
-    let leader = status.leader.as_deref().and_then(|leader| {
-        members
-            .iter()
-            .find(|m| m.listed.name == leader)
-            .map(|m| m.listed.id)
-    });
+    let is_leader = |m: &&Member| status.leader.as_ref() == Some(&m.listed.name);
+    let leader = members.iter().find(is_leader).map(|m| m.listed.id);
     let alarms = status.alarms.iter().filter_map(|alarm| {
         Some(Alarm {
             member_id: names::parse_etcd_id(&alarm.member_id)?,
             kind: alarm.alarm,
         })
     });
-    if leader.is_some() && !members.is_empty() {
+    if leader.is_some() {
         return LiveEtcd::Listed(Members {
             leader,
             all: members,
@@ -585,29 +581,19 @@ fn under_way(facts: &Facts<'_>) -> Option<Check> {
     if !machine.is_being_deleted() {
         return None;
     }
-    Some(match machine.condition(REMOVAL_CONDITION) {
-        Some(c) if c.status != ConditionStatus::True => Check::new(
-            Rule::Removal,
-            Verdict::Wait,
-            format!(
-                "the removal has already started and is blocked ({}): {}",
-                c.reason, c.message
-            ),
-        ),
-        Some(c) => Check::new(
-            Rule::Removal,
-            Verdict::Proceed,
-            format!(
-                "the removal has already started and is at step {}",
-                c.reason
-            ),
-        ),
-        None => Check::new(
-            Rule::Removal,
-            Verdict::Proceed,
-            "the removal is already requested, but the agent has not started it",
-        ),
-    })
+    let condition = machine.condition(REMOVAL_CONDITION);
+    if let Some(c) = condition.filter(|c| c.status != ConditionStatus::True) {
+        let message = format!(
+            "the removal has already started and is blocked ({}): {}",
+            c.reason, c.message
+        );
+        return Some(Check::new(Rule::Removal, Verdict::Wait, message));
+    }
+    let message = match condition.map(|c| c.reason) {
+        Some(step) => format!("the removal has already started and is at step {step}"),
+        None => "the removal is already requested, but the agent has not started it".to_owned(),
+    };
+    Some(Check::proceed(Rule::Removal, None, message))
 }
 
 /// Who holds the lock and since when.

@@ -216,24 +216,18 @@ fn summary(pods: &[PlanPod], budgets_seen: bool) -> Check {
     };
     let must_go = count(&|p| p.action != "Skip");
     let blocked = count(&|p| p.blocked_by.is_some());
-    let mut check = Check::new(Rule::Drain, Verdict::Proceed, String::new());
-    // `before` counts the pods that must leave, and `after` those that are currently blocked.
-    check.before = Some(must_go);
-    check.after = Some(blocked);
-    if blocked == 0 {
-        check.cause.message = format!("{} to evict, none blocked", text::count(must_go, "pod"));
-        if !budgets_seen {
-            check
-                .cause
-                .message
-                .push_str(" (PodDisruptionBudgets were not checked)");
+    let total = text::count(must_go, "pod");
+    let message = match (blocked, budgets_seen) {
+        (0, true) => format!("{total} to evict, none blocked"),
+        (0, false) => {
+            format!("{total} to evict, none blocked (PodDisruptionBudgets were not checked)")
         }
-        return check;
+        _ => format!("{blocked} of {total} cannot be evicted"),
+    };
+    // `before` counts the pods that must leave, and `after` those that are currently blocked.
+    let mut check = Check::proceed(Rule::Drain, Some((must_go, blocked)), message);
+    if blocked > 0 {
+        check.verdict = Verdict::Wait;
     }
-    check.verdict = Verdict::Wait;
-    check.cause.message = format!(
-        "{blocked} of {} cannot be evicted",
-        text::count(must_go, "pod")
-    );
     check
 }
