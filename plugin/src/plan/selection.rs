@@ -191,32 +191,25 @@ impl Selection<'_> {
 
     /// Appends the arguments that repeat this selection.
     pub(crate) fn append_to(self, mut command: Command) -> Command {
-        if let Self::Matching {
-            cluster: Some(name),
-            ..
-        } = self
-        {
-            command = command.flag("--of", name);
-        }
         match self {
             Self::Names(names) => command.args(names),
-            Self::Matching {
-                role: None,
-                labels: None,
-                pending: false,
-                ..
-            } => command.words("--all"),
             Self::Matching {
                 role,
                 labels,
                 pending,
-                ..
+                cluster,
             } => {
+                if let Some(name) = cluster {
+                    command = command.flag("--of", name);
+                }
                 if let Some(role) = role {
                     command = command.flag("--role", role.as_str());
                 }
                 if let Some(labels) = labels {
                     command = command.flag("-l", labels);
+                }
+                if role.is_none() && labels.is_none() && !pending {
+                    command = command.words("--all");
                 }
                 command.words(if pending { "--pending" } else { "" })
             }
