@@ -13,6 +13,9 @@ use crate::view::progress::Display;
 use crate::watch::operation::{self, exit_code, print};
 use crate::watch::wait::admitted;
 
+/// The result for an operation that [`Submission::existing`] has found.
+pub const EXISTS: &str = "already exists; no changes were made";
+
 /// An operation to request.
 pub struct Submission<'a> {
     pub session: &'a Session,
@@ -57,17 +60,8 @@ impl Submission<'_> {
         admitted(io, create).await
     }
 
-    /// Creates the operation, runs `then`, and reports. A dry run only says so.
-    pub async fn submit(
-        &self,
-        then: impl Future<Output = Result<(), Error>>,
-        io: &mut Io<'_>,
-    ) -> Result<u8, Error> {
-        if !self.session.is_dry() {
-            let operation = self.request(io).await?;
-            then.await?;
-            return Box::pin(report(self.session, operation, "created", io)).await;
-        }
+    /// Says that the operation would be requested.
+    pub async fn report_dry_run(&self, io: &mut Io<'_>) -> Result<u8, Error> {
         let verb = action(&self.operation());
         for machine in self.machines {
             let name = name_of(&machine.metadata);
@@ -75,17 +69,6 @@ impl Submission<'_> {
             audit::done(self.session, &verb, machine, &line, io).await?;
         }
         Ok(exit::DONE)
-    }
-
-    /// Reports on the operation that [`Self::existing`] found.
-    pub async fn attach(&self, operation: TalosOperation, io: &mut Io<'_>) -> Result<u8, Error> {
-        Box::pin(report(
-            self.session,
-            operation,
-            "already exists; no changes were made",
-            io,
-        ))
-        .await
     }
 
     /// The object to create.

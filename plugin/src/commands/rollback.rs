@@ -114,7 +114,7 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
             Box::pin(ignore(session, &cluster, &existing, &ignored, io)).await?;
             return Box::pin(submit::report(session, existing, "continues", io)).await;
         }
-        return Box::pin(submission.attach(existing, io)).await;
+        return Box::pin(submit::report(session, existing, submit::EXISTS, io)).await;
     }
     if let Some(machine) = selected.iter().find(|m| is_named && image(m).is_none()) {
         return Err(no_image(session, machine));
@@ -148,7 +148,7 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     );
     session.obtain(Consent::Required(&question), io)?;
     if session.is_dry() {
-        return Box::pin(submission.submit(std::future::ready(Ok(())), io)).await;
+        return Box::pin(submission.report_dry_run(io)).await;
     }
     let operation = submission.request(io).await?;
     Box::pin(ignore(session, &cluster, &operation, &ignored, io)).await?;

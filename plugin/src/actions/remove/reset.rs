@@ -4,7 +4,7 @@ use ichor_api::operation::{NodeAction, NodeOperation};
 use ichor_api::{TalosMachine, TalosOperationSpec};
 
 use super::{RemovalRequest, Remove};
-use crate::actions::submit::Submission;
+use crate::actions::submit::{self, Submission};
 use crate::actions::update::replaced;
 use crate::client::access;
 use crate::client::resources::{self, name_of};
@@ -55,36 +55,35 @@ async fn request(
         machines: std::slice::from_ref(&machine),
     };
     if let Some(existing) = submission.existing().await? {
-        return Box::pin(submission.attach(existing, io)).await;
+        return Box::pin(submit::report(session, existing, submit::EXISTS, io)).await;
     }
     remove.plan(&machine, io).await?;
     submission.check_admission(io).await?;
     if !remove.accepted.is_empty() {
         access::preflight(session, "talosmachines", &name, &["patch"]).await?;
     }
-    if !session.is_dry() {
-        let question = format!(
-            "The {} {name} in cluster {} ({}) will be drained, removed from the cluster and WIPED. Its TalosMachine stays, unapproved.",
-            machine.spec.role, machine.spec.cluster_ref.name, session.place
-        );
-        remove.confirm(io, &question, &name)?;
-        // The operation names its machine, which may have been recreated during the prompt.
-        let current = resources::machine(session, &name).await?;
-        if current.metadata.uid != machine.metadata.uid {
-            return Err(replaced("TalosMachine", &name));
-        }
+    if session.is_dry() {
+        return Box::pin(submission.report_dry_run(io)).await;
     }
+    let question = format!(
+        "The {} {name} in cluster {} ({}) will be drained, removed from the cluster and WIPED. Its TalosMachine stays, unapproved.",
+        machine.spec.role, machine.spec.cluster_ref.name, session.place
+    );
+    remove.confirm(io, &question, &name)?;
+    // The operation names its machine, which may have been recreated during the prompt.
+    let current = resources::machine(session, &name).await?;
+    if current.metadata.uid != machine.metadata.uid {
+        return Err(replaced("TalosMachine", &name));
+    }
+    let operation = Box::pin(submission.request(io)).await?;
     // Consent that was stored first would stay after a failure, and apply to a later removal.
     // Until it is stored, the agent blocks the reset.
-    let accept_data_loss = async {
-        let consent = |m: &TalosMachine| Ok(Vec::from_iter(remove.data_loss(m)));
-        let stored = remove.annotate(machine.clone(), &consent).await;
-        stored.map(drop).map_err(|error| {
-            Error::failed(format!(
-                "the reset of {name} was requested, but the data loss was not accepted: {error}"
-            ))
-            .note("Run the command again.")
-        })
-    };
-    Box::pin(submission.submit(accept_data_loss, io)).await
+    let consent = |m: &TalosMachine| Ok(Vec::from_iter(remove.data_loss(m)));
+    if let Err(error) = Box::pin(remove.annotate(machine.clone(), &consent)).await {
+        return Err(Error::failed(format!(
+            "the reset of {name} was requested, but the data loss was not accepted: {error}"
+        ))
+        .note("Run the command again."));
+    }
+    Box::pin(submit::report(session, operation, "created", io)).await
 }
