@@ -5,8 +5,6 @@ pub mod reset;
 mod tracked;
 pub mod writes;
 
-use std::collections::BTreeSet;
-
 use ichor_api::conditions::{BlockedReason, REMOVAL as REMOVAL_CONDITION};
 use ichor_api::{ConditionStatus, TalosMachine, names};
 use ichor_diagnosis::advice::Advice;
@@ -16,6 +14,7 @@ use ichor_text::shell::Command;
 
 use crate::actions::audit;
 use crate::actions::gated::{self};
+use crate::actions::update::extend_list;
 use crate::actions::write::Call;
 use crate::client::consent::Consent;
 use crate::client::objects::Objects;
@@ -345,11 +344,7 @@ impl<'a> Remove<'a> {
 
     /// Builds the annotation that accepts data loss, keeping the claims that it already lists.
     fn data_loss(&self, machine: &TalosMachine) -> Option<(&'static str, String)> {
-        let before = machine.annotation(names::ACCEPT_DATA_LOSS).unwrap_or("");
-        let named = before.split(',').map(str::trim).filter(|c| !c.is_empty());
-        let mut claims: BTreeSet<&str> = named.collect();
-        claims.extend(self.accepted.iter().map(String::as_str));
-        let claims = claims.into_iter().collect::<Vec<_>>().join(",");
+        let claims = extend_list(machine.annotation(names::ACCEPT_DATA_LOSS), &self.accepted);
         (!self.accepted.is_empty()).then_some((names::ACCEPT_DATA_LOSS, claims))
     }
 

@@ -1,5 +1,7 @@
 //! Updates an object beside the status updates of the agent.
 
+use std::collections::BTreeSet;
+
 use ichor_k8s::Namespaced;
 use serde_json::Value;
 
@@ -33,6 +35,14 @@ pub async fn update<K: Namespaced>(
         }
     }
     Ok(object)
+}
+
+/// The comma-separated `list` of an annotation with the `added` items, sorted and without duplicates.
+pub fn extend_list(list: Option<&str>, added: &[impl AsRef<str>]) -> String {
+    let listed = list.unwrap_or_default().split(',').map(str::trim);
+    let listed = listed.filter(|item| !item.is_empty());
+    let all: BTreeSet<&str> = listed.chain(added.iter().map(AsRef::as_ref)).collect();
+    Vec::from_iter(all).join(",")
 }
 
 pub fn replaced(kind: &str, name: &str) -> Error {

@@ -1,7 +1,5 @@
 //! `kubectl ichor resume --skip`: continues a rollout without some machines.
 
-use std::collections::BTreeSet;
-
 use ichor_api::{TalosMachine, TalosOperation, names};
 use ichor_diagnosis::advice;
 use ichor_text::shell::Command;
@@ -9,7 +7,7 @@ use ichor_text::shell::Command;
 use super::resume_patch;
 use crate::actions::audit;
 use crate::actions::pause::require_rollout;
-use crate::actions::update::update;
+use crate::actions::update::{extend_list, update};
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
@@ -105,17 +103,9 @@ async fn add_to_list(
     skipped: &[&str],
 ) -> Result<TalosOperation, Error> {
     let patch = |current: &TalosOperation| {
-        let earlier = current
-            .annotation(names::SKIP)
-            .unwrap_or_default()
-            .split(',');
-        let mut all: BTreeSet<_> = earlier
-            .map(str::trim)
-            .filter(|name| !name.is_empty())
-            .collect();
-        all.extend(skipped);
+        let list = extend_list(current.annotation(names::SKIP), skipped);
         let mut patch = resume_patch(operation);
-        patch["metadata"]["annotations"][names::SKIP] = Vec::from_iter(all).join(",").into();
+        patch["metadata"]["annotations"][names::SKIP] = list.into();
         Ok(Some(patch))
     };
     update(session, operation.clone(), patch).await
