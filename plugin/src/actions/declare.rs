@@ -36,10 +36,7 @@ pub struct Found {
 impl Found {
     /// The TalosCluster of this Kubernetes cluster.
     pub fn cluster(&self) -> Option<&TalosCluster> {
-        self.clusters.iter().find(|cluster| {
-            let elsewhere = cluster.spec.kubernetes.as_ref();
-            elsewhere.is_none_or(|elsewhere| elsewhere.credentials_secret_ref.is_none())
-        })
+        self.clusters.iter().find(|cluster| cluster.is_local())
     }
 }
 

@@ -41,13 +41,10 @@ pub async fn confirmed(
         let probed = wait::for_machine(session, name, Duration::from_secs(5), probed).await?;
         machine = probed.unwrap_or(machine);
     }
-    if machine.maintenance().is_some() {
-        Box::pin(warn_of_patches(session, &machine, io)).await;
-    }
-    let status = machine.status.as_ref();
-    let Some(shown) = status.and_then(|status| status.maintenance.as_ref()) else {
+    let Some(shown) = machine.maintenance() else {
         return Ok(None);
     };
+    Box::pin(warn_of_patches(session, &machine, io)).await;
     let Some(cluster) = configuring_cluster(session, &machine).await else {
         let command = Command::new("talosctl")
             .flag("-n", &machine.spec.address)

@@ -110,11 +110,6 @@ pub async fn upgrade(session: &Session, args: &VersionsArgs, io: &mut Io<'_>) ->
     let preview = preview(session, &cluster, factories(args, &session.env)).await?;
     io.show(&preview, preview.lines(io.is_wide()))?;
     let has_failure = preview.waits.iter().any(crate::plan::upgrade::is_failure);
-    Ok(
-        if preview.is_blocked() || !preview.obstacles.is_empty() || has_failure {
-            exit::WAIT
-        } else {
-            exit::DONE
-        },
-    )
+    let is_blocked = preview.is_blocked() || !preview.obstacles.is_empty() || has_failure;
+    Ok(exit::wait_if(is_blocked))
 }

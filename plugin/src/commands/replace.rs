@@ -160,12 +160,9 @@ async fn exchange(
         &confirmed
     };
     let mut request = RemovalRequest {
-        machines: vec![name.to_owned()],
-
         watch: true,
         queue: true,
-        accept_data_loss: args.wipe.accept_data_loss.clone(),
-        ..RemovalRequest::default()
+        ..args.wipe.request(vec![name.to_owned()], Afterward::Deleted)
     };
     if !dead {
         // The agent may not have noticed a failure yet.

@@ -30,6 +30,7 @@ use crate::client::kinds::Named;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
+use crate::plan::grouped;
 use crate::plan::selection::Selection;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
@@ -290,15 +291,10 @@ fn no_image(session: &Session, machine: &TalosMachine) -> Error {
 
 /// Machines usually share an image, which is too long for a table.
 fn preview(machines: &[TalosMachine]) -> Vec<String> {
-    let mut groups: Vec<((&str, _), Vec<&str>)> = Vec::new();
-    for machine in machines {
-        let name = name_of(&machine.metadata);
+    let groups = grouped(machines.iter().map(|machine| {
         let change = (image(machine).unwrap_or_default(), kept_version(machine));
-        match groups.iter_mut().find(|(other, _)| *other == change) {
-            Some((_, names)) => names.push(name),
-            None => groups.push((change, vec![name])),
-        }
-    }
+        (change, name_of(&machine.metadata))
+    }));
     let mut lines = Vec::new();
     for ((image, kept), names) in groups {
         lines.push(format!("{} will return to:", names.join(", ")));

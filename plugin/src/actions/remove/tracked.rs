@@ -2,7 +2,6 @@
 //! override.
 
 use ichor_api::TalosMachine;
-use ichor_api::machine::MachineRole;
 
 use super::{Afterward, Remove};
 use crate::actions::update::replaced;
@@ -41,13 +40,9 @@ impl Remove<'_> {
         if !matches!(plan, WritePlan::Direct) || io.is_document() {
             run.identify().await;
         }
-        let role = match machine.spec.role {
-            MachineRole::ControlPlane => "control plane",
-            MachineRole::Worker => "worker",
-        };
         let what = format!(
             "The {} {} in cluster {} ({})",
-            role, self.name, machine.spec.cluster_ref.name, self.session.place
+            machine.spec.role, self.name, machine.spec.cluster_ref.name, self.session.place
         );
         let fate = if is_unadopted(&machine) {
             "was never approved, so only its TalosMachine will be deleted"
