@@ -30,19 +30,6 @@ pub struct File<'t> {
     documents: Vec<Node>,
 }
 
-/// The identity of the Kubernetes object in a document.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Head<'f> {
-    /// Its kind.
-    pub kind: &'f str,
-    /// `metadata.name`.
-    pub name: &'f str,
-    /// The line that it begins on, from 1.
-    pub line: usize,
-    /// Whether SOPS has encrypted it.
-    pub encrypted: bool,
-}
-
 impl<'t> File<'t> {
     /// Parses `text`. Returns `None` for invalid YAML, complex keys or input beyond [`limits`].
     pub fn read(text: &'t str) -> Option<Self> {
@@ -50,37 +37,9 @@ impl<'t> File<'t> {
         Some(Self { text, documents })
     }
 
-    /// The identity of each document, or `None` for one that is not a Kubernetes object.
-    pub fn heads(&self) -> Vec<Option<Head<'_>>> {
-        let head = |root: &'_ Node| -> Option<(usize, bool)> {
-            let line = self.text.get(..root.range.start)?.matches('\n').count() + 1;
-            Some((line, root.get("sops").is_some()))
-        };
-        let all = self.documents.iter().map(|root| {
-            let (line, encrypted) = head(root)?;
-            Some(Head {
-                kind: root.get("kind")?.text()?,
-                name: root.get("metadata")?.get("name")?.text()?,
-                line,
-                encrypted,
-            })
-        });
-        all.collect()
-    }
-
     /// The first document of `kind`. `None` finds the first document without a kind.
     pub fn find(&self, kind: Option<&str>) -> Option<usize> {
         let is_it = |root: &Node| root.get("kind").and_then(Node::text) == kind;
-        self.documents.iter().position(is_it)
-    }
-
-    /// The document of `kind` with the top-level `name`. An empty `name` matches one without a
-    /// name.
-    pub fn named(&self, kind: &str, name: &str) -> Option<usize> {
-        let is_it = |root: &Node| {
-            let says = |key| root.get(key).and_then(Node::text).unwrap_or_default();
-            says("kind") == kind && says("name") == name
-        };
         self.documents.iter().position(is_it)
     }
 

@@ -104,7 +104,8 @@ fn empty_values_are_filled_and_json_stays_json() {
     }
     assert_eq!(set("x: &x {b: 1}\na: *x\n", 0, path, json!("x")), None);
     assert_eq!(set("a: text\n", 0, path, json!("x")), None);
-    assert!(File::read("a: {{ x }}\n").is_none_or(|file| file.heads() == [None]));
+    let has_no_object = |file: File<'_>| file.values().len() == 1 && file.find(None) == Some(0);
+    assert!(File::read("a: {{ x }}\n").is_none_or(has_no_object));
 }
 
 #[test]

@@ -158,7 +158,7 @@ fn check(text: &str, document: usize, path: &[&str], edit: &Edit) -> Verdict {
     let edited = std::panic::catch_unwind(|| edit.apply(text, document, path));
     let edited = edited.unwrap_or_else(|_| panic!("panic in {}", case()));
     // The oracle skips null documents, which would shift the index.
-    let count = File::read(text).map(|file| file.heads().len());
+    let count = File::read(text).map(|file| file.values().len());
     let before = parse(text).filter(|all| {
         document < all.len()
             && all.iter().all(Value::is_object)

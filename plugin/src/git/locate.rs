@@ -153,10 +153,10 @@ impl Checkout {
         let defines = |file: &&str| {
             let content = self.read(file).unwrap_or_default();
             File::read(&content).is_some_and(|file| {
-                file.heads()
-                    .iter()
-                    .flatten()
-                    .any(|head| head.kind == kind && head.name == name)
+                (0..file.values().len()).any(|at| {
+                    file.text(at, &["kind"]) == Some(kind)
+                        && file.text(at, &["metadata", "name"]) == Some(name)
+                })
             })
         };
         match files
