@@ -2,8 +2,6 @@
 
 use std::ops::Range;
 
-use serde_json::Value;
-
 use granit_parser::{Event, Options, Parser, ScalarStyle, StructureStyle};
 
 use super::limits::{Meter, SIZE};
@@ -89,25 +87,6 @@ impl Node {
         match &self.kind {
             Kind::Scalar(text, _) => Some(text),
             _ => None,
-        }
-    }
-
-    /// The node as a list item: a string, or a map as JSON with every scalar as a string.
-    pub fn as_item(&self) -> String {
-        fn value(node: &Node) -> Value {
-            match &node.kind {
-                Kind::Scalar(text, _) => text.as_str().into(),
-                Kind::Alias(_) => Value::Null,
-                Kind::List { items, .. } => items.iter().map(value).collect(),
-                Kind::Map { entries, .. } => {
-                    let each = entries.iter().map(|e| (e.key.clone(), value(&e.value)));
-                    Value::Object(each.collect())
-                }
-            }
-        }
-        match value(self) {
-            Value::String(text) => text,
-            other => other.to_string(),
         }
     }
 }

@@ -48,11 +48,9 @@ impl<'t> File<'t> {
         self.text.get(self.documents.get(document)?.range.clone())
     }
 
-    /// The scalar at `path` in a document.
+    /// The scalar at `path` in a document. A number selects a list item.
     pub fn text(&self, document: usize, path: &[&str]) -> Option<&str> {
-        let root = self.documents.get(document)?;
-        let node = path.iter().try_fold(root, |node, key| node.get(key));
-        node?.text()
+        self.node(document, path)?.text()
     }
 
     /// The file's line ending.

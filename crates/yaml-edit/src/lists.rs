@@ -2,42 +2,16 @@
 
 use serde_json::Value;
 
-use super::layout::{Kind, Node};
+use super::layout::Kind;
 use super::value::slot;
 use super::{File, render, verified};
 
 impl File<'_> {
-    /// The items of a list, in the format that [`item`] decodes.
-    pub fn items(&self, document: usize, path: &[&str]) -> Vec<String> {
-        let root = self.documents.get(document);
-        let list = root.and_then(|root| path.iter().try_fold(root, |node, key| node.get(key)));
-        match list.map(|list| &list.kind) {
-            Some(Kind::List { items, .. }) => items.iter().map(Node::as_item).collect(),
-            _ => Vec::new(),
-        }
-    }
-
-    /// Appends `item` to a list if `there` is true, and otherwise removes its first occurrence.
+    /// Appends `item` to a list, in the format that [`item`] decodes.
     ///
-    /// Returns `None` if the item to remove is missing or anything else would change.
-    pub fn listed(
-        &self,
-        document: usize,
-        path: &[&str],
-        item: &str,
-        there: bool,
-    ) -> Option<String> {
-        if there {
-            return self.with_item(document, path, self::item(item));
-        }
-        let index = self
-            .items(document, path)
-            .iter()
-            .position(|own| own == item)?;
-        self.without_item(document, path, index)
-    }
-
-    fn with_item(&self, document: usize, path: &[&str], item: Value) -> Option<String> {
+    /// Returns `None` if anything else would change.
+    pub fn with_item(&self, document: usize, path: &[&str], item: &str) -> Option<String> {
+        let item = self::item(item);
         let new = render::inline(&item);
         let mut expected = self.values();
         match slot(expected.get_mut(document)?, path)? {

@@ -112,7 +112,16 @@ fn empty_values_are_filled_and_json_stays_json() {
 fn list_item_is_added_and_removed_with_its_line() {
     let block = "resources: # all\n  - a.yaml # first\n  - ./b.yaml\n";
     let flow = "resources: [a.yaml, b.yaml]\n";
-    let listed = |text: &str, item, there| File::read(text)?.listed(0, &["resources"], item, there);
+    let listed = |text: &str, entry: &str, there: bool| {
+        let file = File::read(text)?;
+        if there {
+            return file.with_item(0, &["resources"], entry);
+        }
+        let values = file.values();
+        let list = values[0]["resources"].as_array()?;
+        let index = list.iter().position(|listed| *listed == item(entry))?;
+        file.without_item(0, &["resources"], index)
+    };
     assert_eq!(
         listed(block, "a.yaml", false).unwrap(),
         block.replace("  - a.yaml # first\n", "")

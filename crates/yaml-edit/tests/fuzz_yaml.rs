@@ -75,8 +75,13 @@ impl Edit {
         match self {
             Self::Set(value) => file.set(document, path, value),
             Self::Unset => file.unset(document, path),
-            Self::Append(item) => file.listed(document, path, item, true),
-            Self::Remove(item) => file.listed(document, path, item, false),
+            Self::Append(item) => file.with_item(document, path, item),
+            Self::Remove(item) => {
+                let mut values = file.values();
+                let list = descend(values.get_mut(document)?, path)?.as_array()?;
+                let index = list.iter().position(|listed| listed == item)?;
+                file.without_item(document, path, index)
+            }
             Self::RemoveAt(index) => file.without_item(document, path, *index),
             Self::Unshare => file.unshared(document, path),
             Self::RemoveDocument => file.without(document),

@@ -318,7 +318,7 @@ impl<'e> Editor<'e> {
         self.save(&file, Some(&ichor_yaml_edit::manifest(manifest)))
             .await?;
         if let Some(root) = &rendered.tree.root {
-            self.rewrite(root, |file| file.listed(0, &["resources"], &name, true))
+            self.rewrite(root, |file| file.with_item(0, &["resources"], &name))
                 .await?;
         }
         let after = self.build(Some(before)).await?;

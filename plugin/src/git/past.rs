@@ -351,10 +351,10 @@ impl Walk<'_> {
                 .find(|own| own.manifest == manifest.file)
                 .and_then(|own| {
                     let content = self.checkout.read(&own.kustomization).ok()?;
+                    let index = own.index.to_string();
                     let entry = File::read(&content)?
-                        .items(0, &[own.field])
-                        .get(own.index)?
-                        .clone();
+                        .text(0, &[own.field, &index])?
+                        .to_owned();
                     Some((own.kustomization.clone(), own.field, entry))
                 });
             let (file, content) = (manifest.file.clone(), self.checkout.text(&manifest.file)?);

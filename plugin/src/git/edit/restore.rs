@@ -111,7 +111,7 @@ impl<'e> Editor<'e> {
             .iter()
             .any(|own| own.tree.manifests.contains(file));
         if let Some((kustomization, field, entry)) = old.listing.as_ref().filter(|_| !is_listed) {
-            self.rewrite(kustomization, |own| own.listed(0, &[field], entry, true))
+            self.rewrite(kustomization, |own| own.with_item(0, &[field], entry))
                 .await?;
         }
         Ok(())
