@@ -3,7 +3,7 @@
 use granit_parser::ScalarStyle;
 use serde_json::Value;
 
-use super::layout::{Kind, Node};
+use super::layout::{Entry, Kind, Node};
 use super::value::slot;
 use super::{File, render, verified};
 
@@ -86,10 +86,7 @@ impl File<'_> {
                     key(first, is_json),
                     in_brackets(below, value, is_json)
                 );
-                let end = entries
-                    .last()
-                    .map(|last| last.value.range.end.max(last.place.end));
-                Some(match end {
+                Some(match entries.last().map(Entry::end) {
                     None => self.replaced(node.range.clone(), &format!("{{{entry}}}")),
                     Some(at) if in_flow => self.replaced(at..at, &format!(", {entry}")),
                     Some(at) if on_one_line => {
@@ -213,11 +210,10 @@ impl File<'_> {
         }
         let (flow, entries) = map_at(above)?;
         let at = entries.iter().position(|entry| entry.key == *last)?;
-        let end = |at: usize| entries[at].value.range.end.max(entries[at].place.end);
-        let (start, own_end) = (entries[at].place.start, end(at));
+        let (start, own_end) = (entries[at].place.start, entries[at].end());
         let place = match (*flow, entries.get(at + 1), at.checked_sub(1)) {
             (true, Some(next), _) => start..next.place.start,
-            (true, None, Some(before)) => end(before)..own_end,
+            (true, None, Some(before)) => entries[before].end()..own_end,
             (true, None, None) => start..own_end,
             (false, ..) => self.line_start(start)..self.line_end(own_end),
         };

@@ -27,6 +27,11 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    /// The end of the value, or of the key if that is later.
+    pub fn end(&self) -> usize {
+        self.value.range.end.max(self.place.end)
+    }
+
     /// Whether the key is `<<` without quotes.
     pub fn is_merge(&self) -> bool {
         self.key == "<<" && self.place.len() == self.key.len()
@@ -241,7 +246,7 @@ fn close(frame: Frame, end: usize) -> Node {
         Kind::Map {
             flow: false,
             entries,
-        } => entries.last().map(|e| e.value.range.end.max(e.place.end)),
+        } => entries.last().map(Entry::end),
         Kind::List { flow: false, items } => items.last().map(|item| item.range.end),
         _ => Some(end),
     };

@@ -23,6 +23,9 @@ use self::layout::Node;
 pub use self::lists::item;
 pub use self::render::{block, inline, manifest};
 
+/// A range of the text, and its replacement.
+type Edit = (Range<usize>, String);
+
 /// A YAML file and the positions of its documents.
 #[derive(Debug)]
 pub struct File<'t> {
@@ -69,6 +72,20 @@ impl<'t> File<'t> {
             &self.text[..place.start],
             &self.text[place.end..]
         )
+    }
+
+    /// The text after `edits`, which are in text order.
+    fn edited(&self, edits: Vec<Edit>) -> Option<String> {
+        let (mut text, mut copied) = (String::new(), 0);
+        for (place, by) in edits {
+            text.push_str(self.text.get(copied..place.start)?);
+            if place.start == self.text.len() && !text.ends_with('\n') {
+                text.push_str(self.end());
+            }
+            text.push_str(&by);
+            copied = place.end;
+        }
+        Some(text + &self.text[copied..])
     }
 
     /// The value of each document, with aliases and merge keys resolved.

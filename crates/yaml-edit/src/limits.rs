@@ -43,9 +43,9 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    /// Adds an event and returns the extent so far. Returns `None` for an alias inside its own
-    /// anchor, which is infinitely deep. The caller must stop at its limits.
-    pub fn add(&mut self, event: &Event<'_>) -> Option<Extent> {
+    /// Adds an event and applies the limits for files. An alias inside its own anchor is
+    /// infinitely deep.
+    pub(super) fn check(&mut self, event: &Event<'_>) -> Result<(), Error> {
         let one = |bytes, depth| Extent {
             bytes,
             values: 1,
@@ -57,7 +57,7 @@ impl Meter {
                 self.open.push((*anchor, one(0, 1)));
             }
             Event::SequenceEnd | Event::MappingEnd => {
-                let (anchor, node) = self.open.pop()?;
+                let (anchor, node) = self.open.pop().ok_or(Error::Depth)?;
                 self.complete(anchor, node);
             }
             Event::Scalar(text, _, anchor, _) => {
@@ -65,13 +65,18 @@ impl Meter {
                 self.complete(*anchor, one(text.len(), 0));
             }
             Event::Alias(anchor) => {
-                let node = *self.anchors.get(anchor)?;
+                let node = *self.anchors.get(anchor).ok_or(Error::Depth)?;
                 self.count(node);
                 self.complete(0, node);
             }
             _ => {}
         }
-        Some(self.total)
+        match self.total {
+            total if total.depth > DEPTH => Err(Error::Depth),
+            total if total.values > VALUES => Err(Error::Values),
+            total if total.bytes > SIZE => Err(Error::Size),
+            _ => Ok(()),
+        }
     }
 
     fn count(&mut self, node: Extent) {
@@ -88,16 +93,6 @@ impl Meter {
             parent.bytes += node.bytes;
             parent.values += node.values;
             parent.depth = parent.depth.max(node.depth + 1);
-        }
-    }
-
-    /// Adds an event and applies the limits for files.
-    pub(super) fn check(&mut self, event: &Event<'_>) -> Result<(), Error> {
-        match self.add(event).ok_or(Error::Depth)? {
-            total if total.depth > DEPTH => Err(Error::Depth),
-            total if total.values > VALUES => Err(Error::Values),
-            total if total.bytes > SIZE => Err(Error::Size),
-            _ => Ok(()),
         }
     }
 }

@@ -1,13 +1,9 @@
 //! Applies many changes to a document in one pass.
 
-use std::ops::Range;
-
 use serde_json::{Value, json};
 
-use super::File;
 use super::layout::{Kind, Node};
-
-type Edit = (Range<usize>, String);
+use super::{Edit, File};
 
 impl File<'_> {
     /// Rewrites the fields of a document that differ between `old` and `new`. `render` writes a
@@ -24,16 +20,7 @@ impl File<'_> {
         let Some(edits) = self.edits(self.documents.get(document)?, old, new, render) else {
             return Some(self.with_text(document, &render(new)));
         };
-        let (mut text, mut copied) = (String::new(), 0);
-        for (place, lines) in edits {
-            text.push_str(self.text.get(copied..place.start)?);
-            if place.start == self.text.len() && !text.ends_with('\n') {
-                text.push_str(self.end());
-            }
-            text.push_str(&lines);
-            copied = place.end;
-        }
-        Some(text + &self.text[copied..])
+        self.edited(edits)
     }
 
     /// The edits in text order, or `None` if the node must be replaced as a whole.
@@ -71,7 +58,7 @@ impl File<'_> {
         };
         let (mut edits, mut end) = (Vec::new(), first);
         for entry in entries {
-            end = self.line_end(entry.value.range.end.max(entry.place.end));
+            end = self.line_end(entry.end());
             let (old, new) = (old.get(&entry.key), new.get(&entry.key));
             if old == new {
                 continue;

@@ -1,14 +1,10 @@
 //! Sets a list or a map by editing only the parts that differ, so that the rest keeps its comments.
 
-use std::ops::Range;
-
 use serde_json::{Map, Value, json};
 
 use super::layout::{Entry, Kind, Node};
 use super::value::slot;
-use super::{File, render, verified};
-
-type Edit = (Range<usize>, String);
+use super::{Edit, File, render, verified};
 
 impl File<'_> {
     /// Like [`set`](Self::set), for a value that is a list or a map.
@@ -17,16 +13,8 @@ impl File<'_> {
         let mut new = old.clone();
         *slot(new.get_mut(document)?, path)? = value.clone();
         let root = self.documents.get(document)?;
-        let (mut text, mut copied) = (String::new(), 0);
-        for (place, by) in self.changes(root, &old[document], &new[document], false)? {
-            text.push_str(self.text.get(copied..place.start)?);
-            if place.start == self.text.len() && !text.ends_with('\n') {
-                text.push_str(self.end());
-            }
-            text.push_str(&by);
-            copied = place.end;
-        }
-        verified(text + &self.text[copied..], &new)
+        let edits = self.changes(root, &old[document], &new[document], false)?;
+        verified(self.edited(edits)?, &new)
     }
 
     /// The edits in text order. `None` if the node's whole entry or item must be replaced, which
@@ -70,7 +58,7 @@ impl File<'_> {
         for Entry { key, value, .. } in entries {
             edits.extend(self.changes(value, old.get(key)?, new.get(key)?, true)?);
         }
-        let end = entry_end(entries.last()?);
+        let end = entries.last()?.end();
         for (key, value) in new.iter().filter(|(key, _)| !old.contains_key(*key)) {
             let key = self.flow(&key.as_str().into());
             edits.push((end..end, format!(", {key}: {}", self.flow(value))));
@@ -88,7 +76,7 @@ impl File<'_> {
         let column = first - self.line_start(first);
         let (mut edits, mut end) = (Vec::new(), first);
         for entry in entries {
-            end = self.line_end(entry_end(entry));
+            end = self.line_end(entry.end());
             let (start, key) = (entry.place.start, entry.key.as_str());
             match (old.get(key), new.get(key)) {
                 (Some(old), Some(new)) => {
@@ -168,10 +156,6 @@ impl File<'_> {
             scalar => render::inline(scalar),
         }
     }
-}
-
-fn entry_end(entry: &Entry) -> usize {
-    entry.value.range.end.max(entry.place.end)
 }
 
 /// Whether `new` is probably an edit of the list item `old`, because its leading field is the same.
