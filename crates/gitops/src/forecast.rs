@@ -224,52 +224,27 @@ impl Forecast {
     }
 }
 
-/// The result of the [`argocd`] and [`flux`] forecasts.
-struct Verdict {
-    outcome: Outcome,
-    caveats: Vec<Caveat>,
-}
-
-impl From<Outcome> for Verdict {
-    fn from(outcome: Outcome) -> Self {
-        Self {
-            outcome,
-            caveats: Vec::new(),
-        }
-    }
-}
-
 /// Forecasts the outcome of applying `change` to the stored `subject` at `now`.
 pub fn forecast(subject: &Subject, change: &Change, owner: &Owner, now: Timestamp) -> Forecast {
-    let verdict = match owner {
-        Owner::Nobody => Outcome::Stays {
-            until: StaysUntil::NothingTracks,
-        }
-        .into(),
-        Owner::CannotTell(cause) => Outcome::CannotTell {
-            cause: cause.clone(),
-        }
-        .into(),
+    let mut caveats = Vec::new();
+    let outcome = match owner {
+        Owner::Nobody => Ok(stays(StaysUntil::NothingTracks)),
+        Owner::CannotTell(cause) => Err(cause.clone()),
         Owner::ArgoCd {
             owner,
             application,
             project,
             ..
-        } => match found(application, "Application", &owner.namespace, &owner.name) {
-            Ok(application) => argocd::verdict(subject, change, application, project, now),
-            Err(cause) => Outcome::CannotTell { cause }.into(),
-        },
-        Owner::Flux { owner, object } => {
-            match found(object, owner.kind.as_str(), &owner.namespace, &owner.name) {
-                Ok(object) => flux::verdict(subject, change, owner.kind, object, now),
-                Err(cause) => Outcome::CannotTell { cause }.into(),
-            }
-        }
+        } => found(application, &owner.question())
+            .map(|object| argocd::outcome(subject, change, object, project, now, &mut caveats)),
+        Owner::Flux { owner, object } => found(object, &owner.question())
+            .map(|object| flux::outcome(subject, change, owner.kind, object, now, &mut caveats)),
     };
-    let (summary, switches) = notice::summary(change, owner, &verdict);
+    let outcome = outcome.unwrap_or_else(|cause| Outcome::CannotTell { cause });
+    let (summary, switches) = notice::summary(change, owner, &outcome, &caveats);
     Forecast {
-        outcome: verdict.outcome,
-        caveats: verdict.caveats,
+        outcome,
+        caveats,
         switches,
         summary,
     }
@@ -292,19 +267,20 @@ pub fn agrees(subject: &Subject, owner: &Owner, written: Timestamp) -> bool {
     }
 }
 
-fn found<'a>(
-    answer: &'a Answer,
-    kind: &str,
-    namespace: &str,
-    name: &str,
-) -> Result<&'a Value, String> {
+fn found<'a>(answer: &'a Answer, question: &Question) -> Result<&'a Value, String> {
     match answer {
         Answer::Found(object) => Ok(object),
-        Answer::Absent | Answer::NoKind => Err(format!(
-            "{kind} {namespace}/{name} was not found in this cluster"
-        )),
-        Answer::Failed(cause) => Err(format!("failed to read {kind} {namespace}/{name}: {cause}")),
+        Answer::Absent | Answer::NoKind => Err(format!("{question} was not found in this cluster")),
+        Answer::Failed(cause) => Err(format!("failed to read {question}: {cause}")),
     }
+}
+
+fn held(hold: Hold) -> Outcome {
+    Outcome::Held { hold }
+}
+
+fn stays(until: StaysUntil) -> Outcome {
+    Outcome::Stays { until }
 }
 
 /// Reads the objects that a forecast depends on. The reader's deadline applies to each read.
@@ -319,14 +295,10 @@ pub async fn look_up(
         TrackingDecision::CannotTell(why) => Owner::CannotTell(why.to_string()),
         TrackingDecision::Known(Tracking::NotTracked | Tracking::Dropped(_)) => Owner::Nobody,
         TrackingDecision::Known(Tracking::ArgoCd(owner)) => {
-            let question = Question::Application {
-                namespace: owner.namespace.clone(),
-                name: owner.name.clone(),
-            };
             let application = match owner.mark {
                 // A local Application with this name would be unrelated.
                 ArgoCdMark::Elsewhere => Answer::Absent,
-                _ => ask(reader, &question).await,
+                _ => ask(reader, &owner.question()).await,
             };
             let project = match &application {
                 Answer::Found(application) => {
@@ -349,15 +321,7 @@ pub async fn look_up(
             }
         }
         TrackingDecision::Known(Tracking::Flux(owner)) => Owner::Flux {
-            object: ask(
-                reader,
-                &Question::Flux {
-                    kind: owner.kind,
-                    namespace: owner.namespace.clone(),
-                    name: owner.name.clone(),
-                },
-            )
-            .await,
+            object: ask(reader, &owner.question()).await,
             owner: owner.clone(),
         },
     }
@@ -380,18 +344,11 @@ async fn parents(
             track(reader, &child, argocd_namespace).await
         && parent.mark != ArgoCdMark::Elsewhere
     {
-        if found
-            .iter()
-            .map(|(known, _)| known)
-            .chain([owner])
-            .any(|known| (&known.namespace, &known.name) == (&parent.namespace, &parent.name))
-        {
+        let question = parent.question();
+        let mut known = found.iter().map(|(known, _)| known).chain([owner]);
+        if known.any(|known| known.question() == question) {
             break;
         }
-        let question = Question::Application {
-            namespace: parent.namespace.clone(),
-            name: parent.name.clone(),
-        };
         found.push((parent, ask(reader, &question).await));
     }
     found
@@ -444,10 +401,20 @@ fn after(from: Timestamp, later: Duration) -> Option<Timestamp> {
     from.checked_add(later).ok()
 }
 
-/// Whether `pointer` equals `path` or is an ancestor of it.
-fn covers(pointer: &str, path: &str) -> bool {
-    path.strip_prefix(pointer)
-        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+/// Whether there are `paths`, and each equals one of `pointers` or is below it.
+fn covers(pointers: &[impl AsRef<str>], paths: &[String]) -> bool {
+    let is_covered = |path: &String| {
+        let mut rests = pointers
+            .iter()
+            .filter_map(|pointer| path.strip_prefix(pointer.as_ref()));
+        rests.any(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    !paths.is_empty() && paths.iter().all(is_covered)
+}
+
+/// Whether the `field` of an ignore rule is unset or has this `value`.
+fn is_unset_or(rule: &Value, field: &str, value: &str) -> bool {
+    ["", value].contains(&text(rule, field))
 }
 
 /// Parses a Go duration such as `1h30m`, `1.5h` or `90s`.

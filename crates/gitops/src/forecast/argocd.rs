@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::{
-    Caveat, Change, Followed, Hold, InGit, Outcome, StaysUntil, Verdict, after, annotation, covers,
-    items, strings, text, time,
+    Caveat, Change, Followed, Hold, InGit, Outcome, StaysUntil, after, annotation, covers, held,
+    is_unset_or, items, stays, strings, text, time,
 };
 use crate::repository::shown;
 use crate::tracking::{Answer, Subject};
@@ -15,23 +15,22 @@ use crate::tracking::{Answer, Subject};
 /// Maximum delay between two self-heal attempts for the same revision.
 const BACK_OFF_CAP: Duration = Duration::from_secs(300);
 
-pub(super) fn verdict(
+pub(super) fn outcome(
     subject: &Subject,
     change: &Change,
     application: &Value,
     project: &Answer,
     now: Timestamp,
-) -> Verdict {
+    caveats: &mut Vec<Caveat>,
+) -> Outcome {
     if go_true(annotation(application, "argocd.argoproj.io/skip-reconcile")) {
-        return held(Hold::SkipReconcile).into();
+        return held(Hold::SkipReconcile);
     }
-    let mut caveats = Vec::new();
     if application.pointer("/metadata/deletionTimestamp").is_some() {
         return Outcome::CannotTell {
             cause: "the Application is being deleted, which may also delete its resources"
                 .to_owned(),
-        }
-        .into();
+        };
     }
     let absent_from_git = matches!(
         change,
@@ -42,16 +41,13 @@ pub(super) fn verdict(
     );
     // Replacing an object removes the fields that are not in Git.
     if absent_from_git && !replaces(subject, application) {
-        return stays(StaysUntil::GitSetsIt).into();
+        return stays(StaysUntil::GitSetsIt);
     }
-    let covered = ignored(subject, change, application, &mut caveats);
+    let covered = ignored(subject, change, application, caveats);
     // Neither case makes the Application out of sync, but any other sync overwrites both.
     let ignored = covered || absent_from_git;
     if covered && has_sync_option(application, "RespectIgnoreDifferences=true") {
-        return Verdict {
-            outcome: stays(StaysUntil::NoLongerIgnored),
-            caveats,
-        };
+        return stays(StaysUntil::NoLongerIgnored);
     }
     let automated = application
         .pointer("/spec/syncPolicy/automated")
@@ -64,13 +60,13 @@ pub(super) fn verdict(
     let running = running(application);
     if let Some(outcome) = off {
         return if running {
+            caveats.clear();
             Outcome::CannotTell {
                 cause: "the Application is syncing now and may not have applied this object yet"
                     .to_owned(),
             }
-            .into()
         } else {
-            Verdict { outcome, caveats }
+            outcome
         };
     }
     if let Answer::Found(project) = project
@@ -82,7 +78,7 @@ pub(super) fn verdict(
         caveats.push(Caveat::SyncRunning);
     }
     let self_heal = automated.is_some_and(|automated| automated["selfHeal"] == true);
-    let outcome = match attempt(application) {
+    match attempt(application) {
         // An Application that is out of sync at a new revision is fully synced, even with selfHeal
         // off. An ignored difference does not make it out of sync.
         Attempt::None if !ignored => Outcome::RevertedNow { not_before: None },
@@ -94,8 +90,7 @@ pub(super) fn verdict(
             not_before: back_off(application).filter(|at| *at > now),
         },
         Attempt::None | Attempt::Succeeded => at_next_commit(application),
-    };
-    Verdict { outcome, caveats }
+    }
 }
 
 /// Whether Argo CD has reconciled since `written` and reports the object as synced.
@@ -135,14 +130,6 @@ fn resource<'a>(subject: &Subject, application: &'a Value) -> Option<&'a Value> 
 /// Whether Go's `strconv.ParseBool`, which Argo CD uses for this annotation, returns true.
 pub(super) fn go_true(text: &str) -> bool {
     matches!(text, "1" | "t" | "T" | "true" | "TRUE" | "True")
-}
-
-fn held(hold: Hold) -> Outcome {
-    Outcome::Held { hold }
-}
-
-fn stays(until: StaysUntil) -> Outcome {
-    Outcome::Stays { until }
 }
 
 /// Whether an operation is running or has been requested.
@@ -276,14 +263,10 @@ fn ignored(
     let mut uncertain = None;
     let mut pointers = Vec::new();
     for entry in items(application, "/spec/ignoreDifferences") {
-        let unset_or = |field: &str, value: &str| {
-            let wanted = text(entry, field);
-            wanted.is_empty() || wanted == value
-        };
         if !glob(text(entry, "/group"), &subject.group)
             || !glob(text(entry, "/kind"), &subject.kind)
-            || !unset_or("/name", &subject.name)
-            || !unset_or("/namespace", &subject.namespace)
+            || !is_unset_or(entry, "/name", &subject.name)
+            || !is_unset_or(entry, "/namespace", &subject.namespace)
         {
             continue;
         }
@@ -300,10 +283,7 @@ fn ignored(
             }
         }
     }
-    let all = !paths.is_empty()
-        && paths
-            .iter()
-            .all(|path| pointers.iter().any(|pointer| covers(pointer, path)));
+    let all = covers(&pointers, paths);
     if let (false, Some(expression)) = (all, uncertain) {
         caveats.push(Caveat::IgnoreExpression(expression.to_owned()));
     }

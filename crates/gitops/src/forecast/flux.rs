@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::{
-    Caveat, Change, Hold, InGit, Outcome, StaysUntil, Verdict, after, annotation, covers,
-    go_duration, items, strings, text, time,
+    Caveat, Change, Hold, InGit, Outcome, StaysUntil, after, annotation, covers, go_duration, held,
+    is_unset_or, items, stays, strings, text, time,
 };
 use crate::tracking::{FluxKind, Subject};
 
@@ -18,33 +18,31 @@ pub(super) const RESOURCE_SET_RECONCILE: &str = "fluxcd.controlplane.io/reconcil
 const RESOURCE_SET_INTERVAL: &str = "fluxcd.controlplane.io/reconcileEvery";
 const RESOURCE_SET_DEFAULT_INTERVAL: Duration = Duration::from_hours(1);
 
-pub(super) fn verdict(
+pub(super) fn outcome(
     subject: &Subject,
     change: &Change,
     kind: FluxKind,
     owner: &Value,
     now: Timestamp,
-) -> Verdict {
+    caveats: &mut Vec<Caveat>,
+) -> Outcome {
     if owner.pointer("/metadata/deletionTimestamp").is_some() {
         return Outcome::CannotTell {
             cause: format!(
                 "the {} is being deleted, which may also delete its resources",
                 kind.as_str()
             ),
-        }
-        .into();
+        };
     }
     if is_suspended(kind, owner) {
-        return held(Hold::Suspended).into();
+        return held(Hold::Suspended);
     }
-    let mut caveats = Vec::new();
-    let stays = match kind {
-        FluxKind::Kustomization => kustomization(subject, change, owner, &mut caveats),
-        FluxKind::HelmRelease => helm_release(subject, change, owner, &mut caveats),
+    let kept = match kind {
+        FluxKind::Kustomization => kustomization(subject, change, owner, caveats),
+        FluxKind::HelmRelease => helm_release(subject, change, owner, caveats),
         FluxKind::ResourceSet => None,
     };
-    let outcome = stays.unwrap_or_else(|| at_next_interval(kind, owner, now, &mut caveats));
-    Verdict { outcome, caveats }
+    kept.unwrap_or_else(|| at_next_interval(kind, owner, now, caveats))
 }
 
 pub(super) fn is_suspended(kind: FluxKind, owner: &Value) -> bool {
@@ -54,10 +52,6 @@ pub(super) fn is_suspended(kind: FluxKind, owner: &Value) -> bool {
             annotation(owner, RESOURCE_SET_RECONCILE).eq_ignore_ascii_case("disabled")
         }
     }
-}
-
-fn held(hold: Hold) -> Outcome {
-    Outcome::Held { hold }
 }
 
 /// Returns `key: value` if the object has that annotation or label. Like Flux, this compares the
@@ -98,14 +92,10 @@ fn kustomization(
         return Some(held(Hold::ObjectAnnotation { annotation }));
     }
     if *in_git == InGit::No {
-        return Some(Outcome::Stays {
-            until: StaysUntil::GitSetsIt,
-        });
+        return Some(stays(StaysUntil::GitSetsIt));
     }
     if ignores(items(owner, "/spec/ignore"), subject, paths, caveats) {
-        return Some(Outcome::Stays {
-            until: StaysUntil::NoLongerIgnored,
-        });
+        return Some(stays(StaysUntil::NoLongerIgnored));
     }
     if let Some(annotation) = annotated(subject, SSA, "IfNotPresent") {
         caveats.push(Caveat::ManifestAnnotation(annotation));
@@ -121,9 +111,7 @@ fn helm_release(
     owner: &Value,
     caveats: &mut Vec<Caveat>,
 ) -> Option<Outcome> {
-    let until_upgrade = Outcome::Stays {
-        until: StaysUntil::HelmUpgrade,
-    };
+    let until_upgrade = stays(StaysUntil::HelmUpgrade);
     if text(owner, "/spec/driftDetection/mode") != "enabled"
         || annotated(subject, "helm.toolkit.fluxcd.io/driftDetection", "disabled").is_some()
     {
@@ -133,9 +121,7 @@ fn helm_release(
         return None;
     };
     if *in_git == InGit::No {
-        return Some(Outcome::Stays {
-            until: StaysUntil::GitSetsIt,
-        });
+        return Some(stays(StaysUntil::GitSetsIt));
     }
     let rules = items(owner, "/spec/driftDetection/ignore");
     ignores(rules, subject, paths, caveats).then_some(until_upgrade)
@@ -152,14 +138,10 @@ fn ignores<'v>(
     let mut uncertain = false;
     for rule in rules {
         let target = &rule["target"];
-        let same = |field: &str, value: &str| {
-            let wanted = text(target, field);
-            wanted.is_empty() || wanted == value
-        };
-        if !same("/group", &subject.group)
-            || !same("/kind", &subject.kind)
-            || !same("/namespace", &subject.namespace)
-            || !same("/name", &subject.name)
+        if !is_unset_or(target, "/group", &subject.group)
+            || !is_unset_or(target, "/kind", &subject.kind)
+            || !is_unset_or(target, "/namespace", &subject.namespace)
+            || !is_unset_or(target, "/name", &subject.name)
         {
             continue;
         }
@@ -172,10 +154,7 @@ fn ignores<'v>(
         }
         pointers.extend(strings(rule, "/paths"));
     }
-    let all = !written.is_empty()
-        && written
-            .iter()
-            .all(|path| pointers.iter().any(|pointer| covers(pointer, path)));
+    let all = covers(&pointers, written);
     if !all && uncertain {
         caveats.push(Caveat::IgnoreSelector);
     }

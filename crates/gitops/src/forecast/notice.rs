@@ -8,10 +8,15 @@ use ichor_text::shell::Command;
 
 use super::flux::spoken;
 use super::pause::{Switch, generator, switches};
-use super::{Change, Followed, Forecast, Hold, Outcome, Owner, StaysUntil, Verdict};
+use super::{Caveat, Change, Followed, Forecast, Hold, Outcome, Owner, StaysUntil};
 
 /// The sentences of the warning, and the switches whose commands follow them.
-pub(super) fn summary(change: &Change, owner: &Owner, verdict: &Verdict) -> (String, Vec<Switch>) {
+pub(super) fn summary(
+    change: &Change,
+    owner: &Owner,
+    expected: &Outcome,
+    caveats: &[Caveat],
+) -> (String, Vec<Switch>) {
     let (controller, kind, namespace, name) = match owner {
         Owner::Nobody => {
             let text = "Neither Argo CD nor Flux manages this object, so no sync will revert a direct change.";
@@ -25,14 +30,9 @@ pub(super) fn summary(change: &Change, owner: &Owner, verdict: &Verdict) -> (Str
         Owner::Flux { owner, .. } => ("Flux", owner.kind.as_str(), &owner.namespace, &owner.name),
     };
     let manager = format!("{controller} ({kind} {namespace}/{name})");
-    let mut lines = vec![outcome(&manager, change, &verdict.outcome)];
-    lines.extend(
-        verdict
-            .caveats
-            .iter()
-            .map(|caveat| format!("Note: {caveat}.")),
-    );
-    let has_commands = match &verdict.outcome {
+    let mut lines = vec![outcome(&manager, change, expected)];
+    lines.extend(caveats.iter().map(|caveat| format!("Note: {caveat}.")));
+    let has_commands = match expected {
         Outcome::Held { hold } => !matches!(hold, Hold::ObjectAnnotation { .. }),
         // Flux upgrades a release automatically when its chart or values change.
         Outcome::Stays { until } => *until == StaysUntil::HelmUpgrade,

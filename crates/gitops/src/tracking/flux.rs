@@ -4,8 +4,7 @@ use ichor_k8s::reader::is_object_name;
 use serde_json::Value;
 
 use super::{
-    Answer, Answers, CannotTell, Finding, FluxKind, FluxMark, FluxOwner, Question, Subject,
-    Tracking,
+    Answer, Answers, CannotTell, Finding, FluxKind, FluxMark, FluxOwner, Subject, Tracking,
 };
 
 /// Checks the owner labels of `kind` on `subject`. If the owner has an inventory, the inventory
@@ -24,17 +23,13 @@ pub(super) fn finding(kind: FluxKind, subject: &Subject, answers: &Answers) -> F
     if !is_object_name(name) || !is_object_name(namespace) {
         return Finding::Nobody;
     }
-    let question = Question::Flux {
-        kind,
-        namespace: namespace.to_owned(),
-        name: name.to_owned(),
-    };
     let named = |mark| FluxOwner {
         kind,
         namespace: namespace.to_owned(),
         name: name.to_owned(),
         mark,
     };
+    let question = named(FluxMark::Labels).question();
     let owner = |mark| Finding::Owner(Tracking::Flux(named(mark)));
     let unknown = |cause: String| {
         Finding::Unknown(CannotTell {

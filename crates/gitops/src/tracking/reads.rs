@@ -6,7 +6,9 @@ use futures::future::join_all;
 use ichor_k8s::reader::{DirectReader, Foreign, ForeignKind};
 use serde_json::Value;
 
-use super::{CannotTell, FluxKind, Next, Subject, TrackingDecision, decide};
+use super::{
+    ArgoCdOwner, CannotTell, FluxKind, FluxOwner, Next, Subject, TrackingDecision, decide,
+};
 
 /// One object to be read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -83,6 +85,25 @@ impl Question {
                 namespace,
                 name,
             ),
+        }
+    }
+}
+
+impl ArgoCdOwner {
+    pub(crate) fn question(&self) -> Question {
+        Question::Application {
+            namespace: self.namespace.clone(),
+            name: self.name.clone(),
+        }
+    }
+}
+
+impl FluxOwner {
+    pub(crate) fn question(&self) -> Question {
+        Question::Flux {
+            kind: self.kind,
+            namespace: self.namespace.clone(),
+            name: self.name.clone(),
         }
     }
 }
