@@ -6,6 +6,7 @@ use ichor_api::names;
 use ichor_api::overrides::{
     FieldDigest, OverrideState, REVERT_NEEDS_ACTION_FOR, SyncOwner, digest,
 };
+use ichor_k8s::json::{items, text};
 use ichor_k8s::reader::{DirectReader, Foreign, ForeignKind, ReadError};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
@@ -230,19 +231,12 @@ impl Live {
 
     /// Whether a user has written the object after `record`, so recently that its own record may be missing.
     fn was_just_edited(&self, record: &OverrideRecord, now: Timestamp) -> bool {
-        let entries = self.object["metadata"]["managedFields"]
-            .as_array()
-            .into_iter()
-            .flatten();
-        entries
+        items(&self.object, "/metadata/managedFields")
             .filter(|entry| entry["subresource"].is_null())
             .any(|entry| {
-                let manager = entry["manager"].as_str().unwrap_or_default();
-                let time = entry["time"]
-                    .as_str()
-                    .and_then(|time| time.parse::<Timestamp>().ok());
+                let manager = text(entry, "/manager");
                 (manager == names::FIELD_MANAGER || manager.starts_with("kubectl"))
-                    && time.is_some_and(|time| {
+                    && text(entry, "/time").parse::<Timestamp>().is_ok_and(|time| {
                         time > record.time.0 && now.duration_since(time) < RECORDING
                     })
             })

@@ -87,35 +87,24 @@ pub(super) fn finding(subject: &Subject, namespace: &str, answers: &Answers) -> 
             Err(cause) => return unknown(cause),
         },
     };
-    let by = |application: (String, String), mark: ArgoCdMark| {
-        Finding::Owner(Tracking::ArgoCd(ArgoCdOwner {
-            namespace: application.0,
-            name: application.1,
-            mark,
-        }))
-    };
+    let by = |owner| Finding::Owner(Tracking::ArgoCd(owner));
     let annotated = annotated(subject, namespace);
-    let labelled = subject
-        .label(&config.label)
-        .and_then(|value| application(value, namespace));
     let mark = ArgoCdMark::Label {
         key: config.label.clone(),
     };
+    let labelled = subject
+        .label(&config.label)
+        .and_then(|value| application(value, namespace, mark));
     match (&config.method, annotated, labelled) {
-        (Method::Label, _, Some(owner)) => by(owner, mark),
-        (Method::Annotation | Method::NotConfigured, Some(owner), _) => {
+        (Method::Label, _, Some(owner)) => by(owner),
+        (Method::Annotation | Method::NotConfigured, Some(mut owner), _) => {
             let id = subject.annotation(INSTALLATION_ID).unwrap_or_default();
-            let own = config.installation.is_empty() || config.installation == id;
-            by(
-                owner,
-                if own {
-                    ArgoCdMark::Annotation
-                } else {
-                    ArgoCdMark::Elsewhere
-                },
-            )
+            if !config.installation.is_empty() && config.installation != id {
+                owner.mark = ArgoCdMark::Elsewhere;
+            }
+            by(owner)
         }
-        (Method::NotConfigured, None, Some(owner)) => named_by_label(owner, mark, answers),
+        (Method::NotConfigured, None, Some(owner)) => named_by_label(owner, answers),
         (Method::Strange(_) | Method::NotConfigured, None, None)
         | (Method::Label, _, None)
         | (Method::Annotation, None, _) => Finding::Nobody,
@@ -127,12 +116,8 @@ pub(super) fn finding(subject: &Subject, namespace: &str, answers: &Answers) -> 
 
 /// With no tracking method configured, a label counts only if the named Application exists, because
 /// Helm and many other tools set the same label.
-fn named_by_label(owner: (String, String), mark: ArgoCdMark, answers: &Answers) -> Finding {
-    let (namespace, name) = owner;
-    let question = Question::Application {
-        namespace: namespace.clone(),
-        name: name.clone(),
-    };
+fn named_by_label(owner: ArgoCdOwner, answers: &Answers) -> Finding {
+    let question = owner.question();
     match answers.get(&question) {
         None => Finding::Ask(question),
         Some(Answer::Absent | Answer::NoKind) => Finding::Nobody,
@@ -140,60 +125,36 @@ fn named_by_label(owner: (String, String), mark: ArgoCdMark, answers: &Answers) 
             read: question.to_string(),
             cause: cause.clone(),
         }),
-        Some(Answer::Found(_)) => Finding::Owner(Tracking::ArgoCd(ArgoCdOwner {
-            namespace,
-            name,
-            mark,
-        })),
+        Some(Answer::Found(_)) => Finding::Owner(Tracking::ArgoCd(owner)),
     }
 }
 
 /// The Application in the tracking-id, if the ID refers to this object. A copied annotation refers
 /// to a different object.
-fn annotated(subject: &Subject, namespace: &str) -> Option<(String, String)> {
-    let id = TrackingId::parse(subject.annotation(TRACKING_ID)?)?;
-    let same_place = subject.namespace.is_empty() || subject.namespace == id.namespace;
-    let this_very_object = same_place
-        && id.name == subject.name
-        && id.group == subject.group
-        && id.kind == subject.kind;
-    this_very_object
-        .then(|| application(id.application, namespace))
-        .flatten()
-}
-
-/// `<application>:<group>/<Kind>:<namespace>/<name>`.
-struct TrackingId<'t> {
-    application: &'t str,
-    group: &'t str,
-    kind: &'t str,
-    namespace: &'t str,
-    name: &'t str,
-}
-
-impl<'t> TrackingId<'t> {
-    fn parse(text: &'t str) -> Option<Self> {
-        // Only the last part can contain more colons, as in the names of RBAC objects.
-        let mut parts = text.splitn(3, ':');
-        let application = parts.next().filter(|name| !name.is_empty())?;
-        // An extra slash stays in the kind or name, which then matches no object.
-        let (group, kind) = parts.next()?.split_once('/')?;
-        let (namespace, name) = parts.next()?.split_once('/')?;
-        Some(Self {
-            application,
-            group,
-            kind,
-            namespace,
-            name,
-        })
-    }
+///
+/// The ID has the form `<application>:<group>/<Kind>:<namespace>/<name>`.
+fn annotated(subject: &Subject, argocd_namespace: &str) -> Option<ArgoCdOwner> {
+    // Only the last part can contain more colons, as in the names of RBAC objects.
+    let mut parts = subject.annotation(TRACKING_ID)?.splitn(3, ':');
+    let owner = application(parts.next()?, argocd_namespace, ArgoCdMark::Annotation)?;
+    // An extra slash stays in the kind or name, which then matches no object.
+    let (group, kind) = parts.next()?.split_once('/')?;
+    let (namespace, name) = parts.next()?.split_once('/')?;
+    let same_place = subject.namespace.is_empty() || subject.namespace == namespace;
+    let is_subject =
+        same_place && name == subject.name && group == subject.group && kind == subject.kind;
+    is_subject.then_some(owner)
 }
 
 /// Parses the Application's namespace and name. Outside the Argo CD namespace, the value is
 /// `<namespace>_<name>`. The value is untrusted, so invalid names are rejected and never reach a
 /// suggested command.
-fn application(value: &str, argocd_namespace: &str) -> Option<(String, String)> {
+fn application(value: &str, argocd_namespace: &str, mark: ArgoCdMark) -> Option<ArgoCdOwner> {
     let (namespace, name) = value.split_once('_').unwrap_or((argocd_namespace, value));
     let is_one = is_object_name(namespace) && is_object_name(name);
-    is_one.then(|| (namespace.to_owned(), name.to_owned()))
+    is_one.then(|| ArgoCdOwner {
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+        mark,
+    })
 }
