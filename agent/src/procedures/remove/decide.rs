@@ -16,7 +16,7 @@ use super::members::{
     owned_by_another,
 };
 use super::settle::{configured_again, settle, skip_reset_ignored};
-use super::step::{LetGo, Step, blocked};
+use super::step::{LetGo, SKIP_WIPE, Step, blocked};
 use crate::runtime::commands::talosctl;
 use crate::runtime::time::minutes;
 
@@ -35,10 +35,8 @@ fn let_go(s: &Snapshot, why: LetGo) -> Step {
 
 /// Decides what this pass does.
 pub fn next(s: &Snapshot) -> Step {
-    if s.governing == ClusterState::NamespaceTerminating {
-        return let_go(s, LetGo::NamespaceTerminating);
-    }
     match s.governing {
+        ClusterState::NamespaceTerminating => return let_go(s, LetGo::NamespaceTerminating),
         // Regardless of progress: without its cluster, the removal cannot act or query.
         ClusterState::Missing | ClusterState::Replaced { .. } => return without_cluster(s),
         ClusterState::TeardownOrphan { may_finish: false } => return let_go(s, LetGo::Orphaned),
@@ -235,10 +233,7 @@ fn never_identified(s: &Snapshot) -> Step {
 /// address. The hardware UUID is no proof, because any machine can claim it.
 fn untold(s: &Snapshot, ran_at: &str) -> Step {
     if s.machine.consent.skip_reset {
-        return Step::Wiped {
-            confirmed: false,
-            not_wiped: true,
-        };
+        return SKIP_WIPE;
     }
     blocked(
         BlockedReason::IdentityMismatch,
@@ -271,19 +266,14 @@ fn refused(s: &Snapshot) -> Option<Step> {
 }
 
 fn drain(s: &Snapshot) -> Step {
-    match &s.drain {
-        DrainFact::Blocked { message } => {
-            if let Some(waiter) = &s.urgent_waiter {
-                return Step::Blocked {
-                    reason: BlockedReason::Yielded,
-                    message: format!(
-                        "the drain is blocked, so {waiter} runs first and this removal restarts afterward: {message}"
-                    ),
-                    undo_cordon: true,
-                };
-            }
-        }
-        DrainFact::TimedOut { .. } | DrainFact::Open => {}
+    if let (DrainFact::Blocked { message }, Some(waiter)) = (&s.drain, &s.urgent_waiter) {
+        return Step::Blocked {
+            reason: BlockedReason::Yielded,
+            message: format!(
+                "the drain is blocked, so {waiter} runs first and this removal restarts afterward: {message}"
+            ),
+            undo_cordon: true,
+        };
     }
     match &s.node {
         NodeFact::Unknown { why } => blocked(BlockedReason::NodeUnknown, why.clone()),
@@ -395,20 +385,12 @@ fn reset(s: &Snapshot) -> Step {
                 return another_machine(s, Some(&answer.hardware_uuid));
             }
             if !teardown && s.machine.is_control_plane() {
-                if s.etcd
-                    .as_ref()
-                    .is_none_or(|e| matches!(e, LiveEtcd::NoList { .. }))
-                {
-                    return match listed_members(s) {
-                        Err(step) => step,
-                        // Unreachable: there is no member list.
-                        Ok(_) => Step::AcquireLock,
-                    };
-                }
+                let members = match listed_members(s) {
+                    Ok(members) => members,
+                    Err(step) => return step,
+                };
                 // Unreachable machines also list no members. Only an etcd that waits to join has no data.
-                if listed_members(s).is_ok_and(|members| members.all.is_empty())
-                    && answer.etcd_service != "Preparing"
-                {
+                if members.all.is_empty() && answer.etcd_service != "Preparing" {
                     return blocked(
                         BlockedReason::EtcdUnreachable,
                         format!(
@@ -488,10 +470,7 @@ fn gone_or_waiting(s: &Snapshot, why: &str) -> Step {
         );
     }
     if s.machine.consent.skip_reset {
-        return Step::Wiped {
-            confirmed: false,
-            not_wiped: true,
-        };
+        return SKIP_WIPE;
     }
     blocked(
         BlockedReason::SkipResetNeeded,

@@ -9,7 +9,7 @@ use super::facts::{
     Answer, NodeFact, Snapshot, TargetFact, is_recorded, is_teardown, same_machine, same_node,
 };
 use super::members::{listed_members, own_member};
-use super::step::{Step, blocked};
+use super::step::{SKIP_WIPE, Step, blocked};
 use crate::probe::owner::uuid_override;
 use crate::runtime::commands::talosctl;
 
@@ -59,10 +59,7 @@ pub(super) fn unidentified(s: &Snapshot) -> Step {
         && !is_teardown(s)
         && listed_members(s).map_or(true, |members| own_member(s, members).is_some());
     if s.machine.consent.skip_reset && !answers && !is_member {
-        return Step::Wiped {
-            confirmed: false,
-            not_wiped: true,
-        };
+        return SKIP_WIPE;
     }
     blocked(
         BlockedReason::NoHardwareUUID,

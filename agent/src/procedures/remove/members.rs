@@ -4,7 +4,7 @@ use ichor_api::conditions::BlockedReason;
 use ichor_api::names;
 use ichor_rules::etcd::{ListedMember, LiveEtcd, Members, Target, live_etcd};
 
-use super::facts::{Snapshot, TargetFact, same_machine, same_node};
+use super::facts::{Snapshot, TargetFact, is_recorded, same_machine, same_node};
 use super::step::{Step, blocked};
 
 /// The member list, or a blocked step that explains why there is none.
@@ -84,9 +84,7 @@ pub(super) fn joined_again(s: &Snapshot, members: &Members, member: &ListedMembe
                 && answer.member_id.is_none_or(|id| id == member.id)
         }
         // The wipe erased the node ID and left this member behind.
-        TargetFact::Maintenance { hardware_uuid } => {
-            hardware_uuid.is_some() && *hardware_uuid == s.machine.identity.hardware_uuid
-        }
+        TargetFact::Maintenance { hardware_uuid } => is_recorded(s, hardware_uuid.as_deref()),
         TargetFact::Silent { .. } | TargetFact::Credentials { .. } => false,
     };
     if its_machine && owner.is_none() {

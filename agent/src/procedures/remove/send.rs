@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::decide::next;
 use super::facts::{Call, ClusterState, same_boot};
+use super::members::listed_members;
 use super::observe::{Observed, observe, observe_intent};
 use super::report::{call_begins, call_taken_back};
 use super::state::State;
@@ -265,15 +266,9 @@ async fn follow_reset(
 
 /// A client for another control plane that is a healthy voter.
 fn survivor(ctx: &Context, observed: &Observed, key: &Key) -> Option<TalosClient> {
-    let healthy: Vec<&str> = match &observed.snapshot.etcd {
-        Some(ichor_rules::etcd::LiveEtcd::Listed(members)) => members
-            .all
-            .iter()
-            .filter(|m| m.healthy_voter())
-            .filter_map(|m| m.machine.as_deref())
-            .collect(),
-        _ => Vec::new(),
-    };
+    let members = listed_members(&observed.snapshot).ok()?;
+    let voters = members.all.iter().filter(|m| m.healthy_voter());
+    let healthy: Vec<&str> = voters.filter_map(|m| m.machine.as_deref()).collect();
     let machine = observed
         .machines
         .iter()

@@ -2,35 +2,38 @@
 
 use ichor_api::conditions::{BlockedReason, IntentStep, RemovalStep};
 use ichor_api::names;
-use ichor_rules::etcd::LiveEtcd;
 
 use super::facts::{
     Answer, IntentFacts, NodeFact, Snapshot, TargetFact, is_recorded, is_teardown, same_machine,
 };
 use super::identity::{another_machine, boot_id, in_maintenance};
 use super::members::{joined_again, listed_members, own_member};
-use super::step::{Step, blocked};
+use super::step::{SKIP_WIPE, Step, blocked};
 
 /// Determines the outcome of an unsettled call.
 pub(super) fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
     if intent.never_sent {
-        return Step::WithdrawIntent {
-            leave_by_id: s.machine.leave_by_id,
-            why: "the request was never sent".into(),
-        };
+        return withdraw(s, "the request was never sent");
     }
     match intent.call {
         IntentStep::LeaveEtcd | IntentStep::RemoveMember => settle_leave(s, intent),
         IntentStep::Reset => settle_reset(s, intent),
         // The removal inherited another operation's call, whose outcome does not affect it.
-        _ if intent.settle_due && !intent.sender_may_live => Step::WithdrawIntent {
-            leave_by_id: s.machine.leave_by_id,
-            why: "another operation's request has expired".into(),
-        },
+        _ if intent.settle_due && !intent.sender_may_live => {
+            withdraw(s, "another operation's request has expired")
+        }
         _ => blocked(
             BlockedReason::OutcomeUnknown,
             "waiting for another operation's request to this machine to take effect or expire",
         ),
+    }
+}
+
+/// Clears the intent of a call that had no effect, without changing how the machine leaves etcd.
+fn withdraw(s: &Snapshot, why: &str) -> Step {
+    Step::WithdrawIntent {
+        leave_by_id: s.machine.leave_by_id,
+        why: why.into(),
     }
 }
 
@@ -127,10 +130,7 @@ fn settle_reset(s: &Snapshot, intent: &IntentFacts) -> Step {
     };
     match step {
         // The recorded machine is not responding here, so `skip-reset` applies.
-        Step::Blocked { .. } if s.machine.consent.skip_reset => Step::Wiped {
-            confirmed: false,
-            not_wiped: true,
-        },
+        Step::Blocked { .. } if s.machine.consent.skip_reset => SKIP_WIPE,
         step => step,
     }
 }
@@ -142,16 +142,16 @@ fn settle_answering(s: &Snapshot, intent: &IntentFacts, answer: &Answer) -> Step
         return configured_again(s, answer);
     }
     if !same_boot {
-        return Step::WithdrawIntent {
-            leave_by_id: s.machine.leave_by_id,
-            why: "the machine rebooted and was not wiped: the reset failed".into(),
-        };
+        return withdraw(
+            s,
+            "the machine rebooted and was not wiped: the reset failed",
+        );
     }
     if intent.locked {
-        return Step::WithdrawIntent {
-            leave_by_id: s.machine.leave_by_id,
-            why: "Talos did not start the reset: another sequence is running".into(),
-        };
+        return withdraw(
+            s,
+            "Talos did not start the reset: another sequence is running",
+        );
     }
     if answer.running
         && (intent.accepted || intent.settle_due)
@@ -165,10 +165,7 @@ fn settle_answering(s: &Snapshot, intent: &IntentFacts, answer: &Answer) -> Step
                 "another agent pod may still send the reset. The removal continues when that pod has restarted or is gone",
             );
         }
-        return Step::WithdrawIntent {
-            leave_by_id: s.machine.leave_by_id,
-            why: "the machine kept running, so the reset did not start".into(),
-        };
+        return withdraw(s, "the machine kept running, so the reset did not start");
     }
     Step::Wait {
         step: RemovalStep::Confirm,
@@ -208,10 +205,7 @@ fn settle_silent(s: &Snapshot, intent: &IntentFacts, why: &str) -> Step {
         };
     }
     if s.machine.consent.skip_reset && silent >= s.limits.power_off_wait {
-        return Step::Wiped {
-            confirmed: false,
-            not_wiped: true,
-        };
+        return SKIP_WIPE;
     }
     let moved = "If its address has changed, correct spec.address";
     let minutes = crate::runtime::time::minutes(done_after);
@@ -253,11 +247,10 @@ pub(super) fn skip_reset_ignored(s: &Snapshot) -> String {
 
 /// Handles the recorded machine accepting the cluster's credentials with a different node ID.
 pub(super) fn configured_again(s: &Snapshot, answer: &Answer) -> Step {
-    let listed = match &s.etcd {
-        Some(LiveEtcd::Listed(members)) => own_member(s, members).map(ToString::to_string),
-        _ => None,
-    };
-    if s.machine.consent.accept_rejoin && listed.is_none() && (s.etcd_told() || is_teardown(s)) {
+    let members = listed_members(s).ok();
+    let listed = members.and_then(|members| own_member(s, members));
+    let needs_list = s.machine.is_control_plane() && !is_teardown(s);
+    if s.machine.consent.accept_rejoin && listed.is_none() && (members.is_some() || !needs_list) {
         return Step::Wiped {
             confirmed: false,
             not_wiped: false,
@@ -277,11 +270,4 @@ pub(super) fn configured_again(s: &Snapshot, answer: &Answer) -> Step {
             skip_reset_ignored(s)
         ),
     )
-}
-
-impl Snapshot {
-    /// Whether a member list was read, or the machine is a worker and needs none.
-    fn etcd_told(&self) -> bool {
-        !self.machine.is_control_plane() || matches!(self.etcd, Some(LiveEtcd::Listed(_)))
-    }
 }

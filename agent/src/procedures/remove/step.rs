@@ -86,6 +86,12 @@ pub enum Step {
     },
 }
 
+/// Continues without a wipe, as the annotation `skip-reset` allows.
+pub(super) const SKIP_WIPE: Step = Step::Wiped {
+    confirmed: false,
+    not_wiped: true,
+};
+
 pub(super) fn blocked(reason: BlockedReason, message: impl Into<String>) -> Step {
     Step::Blocked {
         reason,
