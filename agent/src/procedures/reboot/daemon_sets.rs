@@ -15,7 +15,7 @@ use super::decide::DaemonSetFact;
 use super::observe::Observed;
 use super::state::State;
 use crate::drain::{self, DrainError};
-use crate::engine;
+use crate::engine::Outcome;
 use crate::engine::drain::limits;
 use crate::engine::steps::next_probe;
 use crate::probe::recovery::daemon_pod;
@@ -73,15 +73,11 @@ pub(super) async fn observe(ctx: &Context, state: &mut State, observed: &mut Obs
 }
 
 /// Reads only the Node's pods until the DaemonSets or the user's input change, or a full pass is due.
-pub(super) async fn poll(
-    ctx: &Context,
-    state: &mut State,
-    observed: &mut Observed,
-) -> engine::Outcome {
+pub(super) async fn poll(ctx: &Context, state: &mut State, observed: &mut Observed) -> Outcome {
     let before = observed.snapshot.daemon_sets.clone();
     // The first pass returns to the runner, which then releases its share of the lock.
     if !observed.snapshot.recovered || !matches!(before, DaemonSetFact::Starting(_)) {
-        return engine::Outcome::After(ctx.settings.wipe_poll * 2);
+        return Outcome::After(ctx.settings.wipe_poll * 2);
     }
     let began = ctx.clock.now();
     while observed.snapshot.daemon_sets == before
@@ -90,7 +86,7 @@ pub(super) async fn poll(
     {
         Box::pin(observe(ctx, state, observed)).await;
     }
-    engine::Outcome::Again
+    Outcome::Again
 }
 
 async fn pods(ctx: &Context, observed: &Observed) -> Result<Vec<Pod>, DrainError> {
@@ -107,14 +103,6 @@ struct Wait<'a> {
     rollout: Option<&'a [OperationMachine]>,
     waited: Duration,
     settings: &'a Settings,
-}
-
-/// What follows when a DaemonSet does not recover in time, from the most to the least severe.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Outcome {
-    Pause,
-    Wait,
-    Warn,
 }
 
 impl Wait<'_> {
@@ -134,7 +122,7 @@ impl Wait<'_> {
         }
         let lost = problems.iter().map(|(_, set)| (*set).clone()).collect();
         let worst = problems.into_iter().map(|(problem, _)| problem).min();
-        (worst.map_or(DaemonSetFact::Ready, fact), lost)
+        (worst.unwrap_or(DaemonSetFact::Ready), lost)
     }
 
     /// `is_updated` is `None` if the DaemonSet has no pod on the machine.
@@ -143,47 +131,39 @@ impl Wait<'_> {
         before: &AwaitedDaemonSet,
         is_updated: Option<bool>,
         absent_for: Duration,
-    ) -> (Outcome, String) {
+    ) -> DaemonSetFact {
         let (machine, settings) = (&self.entry.name, self.settings);
         let set =
             printable(&format!("DaemonSet {}/{}", before.namespace, before.name)).into_owned();
         let Some(is_updated) = is_updated else {
             return if self.waited.min(absent_for) < settings.daemon_set_grace {
-                (
-                    Outcome::Wait,
-                    format!("waiting for {set} to create its pod"),
-                )
+                DaemonSetFact::Starting(format!("waiting for {set} to create its pod"))
             } else {
-                let message = format!("{set} has no pod on {machine} since its reboot");
-                (Outcome::Warn, message)
+                DaemonSetFact::Excused(format!("{set} has no pod on {machine} since its reboot"))
             };
         };
         let limit = self.limit();
         if self.waited < limit {
-            let message = format!(
+            return DaemonSetFact::Starting(format!(
                 "waiting up to {} for the pod of {set} to become Ready",
                 minutes(limit)
-            );
-            return (Outcome::Wait, message);
+            ));
         }
-        let (outcome, cause) = match (self.rollout, self.earlier_loss(before)) {
-            (Some(_), _) if !is_updated => (Outcome::Pause, String::new()),
-            (None, _) if !is_updated => (Outcome::Warn, String::new()),
-            // Each reboot replaces a working pod, so the rollout itself spreads the outage.
-            (_, Some(other)) => (
-                Outcome::Pause,
-                format!(". The DaemonSet was updated, and its new pod also failed on {other}"),
-            ),
-            _ => (
-                Outcome::Warn,
-                ". The DaemonSet was updated, which may be the cause".to_owned(),
-            ),
-        };
         let message = format!(
-            "the pod of {set} is not Ready {} after {machine} rebooted, although the DaemonSet ran there before{cause}",
+            "the pod of {set} is not Ready {} after {machine} rebooted, although the DaemonSet ran there before",
             minutes(limit)
         );
-        (outcome, message)
+        match (self.rollout, self.earlier_loss(before)) {
+            (Some(_), _) if !is_updated => DaemonSetFact::Failed(message),
+            (None, _) if !is_updated => DaemonSetFact::Excused(message),
+            // Each reboot replaces a working pod, so the rollout itself spreads the outage.
+            (_, Some(other)) => DaemonSetFact::Failed(format!(
+                "{message}. The DaemonSet was updated, and its new pod also failed on {other}"
+            )),
+            _ => DaemonSetFact::Excused(format!(
+                "{message}. The DaemonSet was updated, which may be the cause"
+            )),
+        }
     }
 
     fn limit(&self) -> Duration {
@@ -201,23 +181,12 @@ impl Wait<'_> {
     }
 
     fn unreadable(&self, error: &DrainError) -> DaemonSetFact {
-        let outcome = match self.rollout {
-            _ if self.waited < self.limit() => Outcome::Wait,
-            Some(_) => Outcome::Pause,
-            None => Outcome::Warn,
-        };
-        fact((
-            outcome,
-            format!("cannot check the machine's DaemonSets: {error}"),
-        ))
-    }
-}
-
-fn fact((outcome, message): (Outcome, String)) -> DaemonSetFact {
-    match outcome {
-        Outcome::Pause => DaemonSetFact::Failed(message),
-        Outcome::Wait => DaemonSetFact::Starting(message),
-        Outcome::Warn => DaemonSetFact::Excused(message),
+        let message = format!("cannot check the machine's DaemonSets: {error}");
+        match self.rollout {
+            _ if self.waited < self.limit() => DaemonSetFact::Starting(message),
+            Some(_) => DaemonSetFact::Failed(message),
+            None => DaemonSetFact::Excused(message),
+        }
     }
 }
 

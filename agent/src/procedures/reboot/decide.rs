@@ -39,14 +39,15 @@ pub enum MemberError {
     NotListed,
 }
 
-/// The state of the DaemonSets that had a Ready pod on the machine before its reboot.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The state of the DaemonSets that had a Ready pod on the machine before its reboot, from the most
+/// to the least severe.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DaemonSetFact {
-    Ready,
+    Failed(String),
     Starting(String),
     /// A pod has not recovered in time, which only deserves a warning.
     Excused(String),
-    Failed(String),
+    Ready,
 }
 
 /// The facts for one decision.
