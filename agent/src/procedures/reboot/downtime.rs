@@ -44,8 +44,7 @@ pub(super) fn notice(ctx: &Context, observed: &Observed) -> Option<String> {
 pub(super) async fn announce(ctx: &Context, observed: &mut Observed) -> Result<(), kube::Error> {
     if let (Some(message), Some(machine)) = (notice(ctx, observed), &observed.machine) {
         let phase = OperationPhase::Running;
-        observed.operation =
-            report(ctx, observed, phase, Reason::APIDowntime, &message, None).await?;
+        observed.operation = report(ctx, observed, phase, Reason::APIDowntime, &message).await?;
         events::api_downtime(ctx, machine, &observed.operation, &message).await;
     }
     Ok(())

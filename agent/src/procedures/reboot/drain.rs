@@ -49,7 +49,7 @@ impl DrainReport for Observed {
             format!("draining Node {node}: {remaining} left")
         });
         self.drain = Some(stored(pass, LEAVING));
-        self.operation = report(ctx, self, Running, Reason::Drain, &message, None).await?;
+        self.operation = report(ctx, self, Running, Reason::Drain, &message).await?;
         Ok(())
     }
 }
@@ -149,7 +149,7 @@ pub(super) async fn drain(
         .or(pods.first())
         .cloned();
     observed.drain = Some(stored(&pass, pods.len()));
-    report(ctx, observed, Running, Reason::DrainFailed, &message, None).await?;
+    report(ctx, observed, Running, Reason::DrainFailed, &message).await?;
     let limit = ctx.settings.automatic_drain_wait;
     let blocked_for = observed.orders.blocked_since.as_ref().map(elapsed);
     if observed.subject().has_drain_limit() && blocked_for >= Some(limit) {

@@ -11,7 +11,7 @@ use super::decide::{DaemonSetFact, Seen, Step, next};
 use super::drain::{drain, forecast, undo_cordon};
 use super::install::decide::InstallStep;
 use super::observe::{Observed, observe};
-use super::report::{record, report};
+use super::report::{record, report, warn};
 use super::send::EndBoot;
 use super::state::State;
 use super::{baseline, daemon_sets, downtime, install};
@@ -178,14 +178,7 @@ async fn execute(
         }
         Step::Skip { message } => {
             block(ctx, run, observed, Complete, Reason::Skipped, &message).await?;
-            events::rollout_warning(
-                ctx,
-                &observed.operation,
-                &observed.snapshot.machine,
-                Reason::Skipped,
-                &message,
-            )
-            .await;
+            warn(ctx, observed, Reason::Skipped, &message).await;
             Ok(Outcome::Done)
         }
         Step::AwaitStorage(wait) => {
@@ -209,7 +202,7 @@ async fn execute(
             let reason = refused.reason.into();
             if in_flight && refused.reason == BlockedReason::ClusterLockHeld {
                 // The holder may be another agent that is about to reboot this machine, so it keeps its slot.
-                report(ctx, observed, Running, reason, &refused.message, None).await?;
+                report(ctx, observed, Running, reason, &refused.message).await?;
             } else {
                 block(ctx, run, observed, Pending, reason, &refused.message).await?;
             }
@@ -239,7 +232,7 @@ async fn execute(
             if let Some(message) = &observed.orders.call_waits {
                 // Pods that have returned are checked just before the call.
                 run.state.drained = false;
-                report(ctx, observed, Running, Reason::Drain, message, None).await?;
+                report(ctx, observed, Running, Reason::Drain, message).await?;
                 return Ok(soon);
             }
             note_daemon_sets(ctx, observed).await?;
@@ -268,7 +261,7 @@ async fn execute(
             run.settle(ctx, machine, |_| {}).await
         }
         Step::Wait { message } => {
-            let status = report(ctx, observed, Running, Reason::ComingBack, &message, None);
+            let status = report(ctx, observed, Running, Reason::ComingBack, &message);
             run.wait(ctx, status, WhileWaiting::Keep { completes: true })
                 .await?;
             let intent = observed.snapshot.intent.as_ref();
@@ -278,14 +271,7 @@ async fn execute(
         }
         Step::AwaitDaemonSets { message } => {
             undo_cordon(observed).await?;
-            let status = report(
-                ctx,
-                observed,
-                Running,
-                Reason::AwaitingDaemonSets,
-                &message,
-                None,
-            );
+            let status = report(ctx, observed, Running, Reason::AwaitingDaemonSets, &message);
             run.wait(ctx, status, WhileWaiting::Release).await?;
             Ok(Box::pin(daemon_sets::poll(ctx, &mut run.state, observed)).await)
         }
@@ -313,12 +299,10 @@ async fn execute(
                 let (machine, cluster) = (observed.machine.as_ref(), observed.cluster.as_ref());
                 Box::pin(refresh::statuses(ctx, machine, cluster)).await;
                 if let DaemonSetFact::Excused(why) = &observed.snapshot.daemon_sets {
-                    let (operation, name) = (&observed.operation, &observed.snapshot.machine);
-                    let reason = Reason::DaemonSetNotReady;
-                    events::rollout_warning(ctx, operation, name, reason, why).await;
+                    warn(ctx, observed, Reason::DaemonSetNotReady, why).await;
                 }
             }
-            report(ctx, observed, phase, phase.into(), &message, None).await?;
+            report(ctx, observed, phase, phase.into(), &message).await?;
             if let Some(machine) = &observed.machine {
                 events::operation_ended(ctx, machine, &observed.operation, phase, &message).await;
                 ctx.wake(machine);
@@ -378,16 +362,11 @@ async fn record_sent(
 ) -> Result<Outcome, PassError> {
     let message = downtime::notice(ctx, observed)
         .unwrap_or_else(|| "request sent; waiting for the machine".to_owned());
+    let mut progress = Progress::new(&observed.snapshot.machine, Running, Reason::Sent, &message);
+    progress.ended_boot = Some(boot_id);
+    progress.drain = observed.drain.as_ref();
     // Before the intent is cleared, because it is the only other record of the call.
-    report(
-        ctx,
-        observed,
-        Running,
-        Reason::Sent,
-        &message,
-        Some(boot_id),
-    )
-    .await?;
+    record(ctx, observed, progress).await?;
     failpoint::hit("reboot-after-left");
     if let Some(machine) = &observed.machine {
         run.settle(ctx, machine, |_| {}).await?;
@@ -410,7 +389,7 @@ pub(super) async fn block(
         run.state.drained = false;
         let _ = undo_cordon(observed).await;
     }
-    let status = report(ctx, observed, phase, reason, message, None);
+    let status = report(ctx, observed, phase, reason, message);
     let outcome = run.block(ctx, status).await?;
     run.state.was_paused |= phase == Paused;
     if is_unsent {

@@ -6,6 +6,7 @@ use ichor_api::operation::OperationPhase;
 use super::observe::Observed;
 use crate::engine::rollout::Progress;
 use crate::runtime::context::Context;
+use crate::status::events;
 use ichor_api::reason::Reason;
 
 pub(super) async fn report(
@@ -14,7 +15,6 @@ pub(super) async fn report(
     phase: OperationPhase,
     reason: Reason,
     message: &str,
-    ended_boot: Option<&str>,
 ) -> kube::Result<TalosOperation> {
     let message = &if phase != OperationPhase::Running && observed.snapshot.left_boot.is_none() {
         super::install::with_pending(observed.subject(), message)
@@ -22,7 +22,6 @@ pub(super) async fn report(
         message.to_owned()
     };
     let progress = Progress {
-        ended_boot,
         // Only those that a finished machine has lost stay on record.
         daemon_sets: phase.is_over().then_some(&observed.lost),
         blocking_pod: observed
@@ -44,4 +43,10 @@ pub(super) async fn record(
         .rollout
         .record(ctx, observed.subject(), progress)
         .await
+}
+
+/// Records a Warning Event about the machine on its operation.
+pub(super) async fn warn(ctx: &Context, observed: &Observed, reason: Reason, message: &str) {
+    let machine = &observed.snapshot.machine;
+    events::rollout_warning(ctx, &observed.operation, machine, reason, message).await;
 }

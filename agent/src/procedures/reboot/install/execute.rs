@@ -22,10 +22,9 @@ use crate::procedures::reboot::State;
 use crate::procedures::reboot::drain::undo_cordon;
 use crate::procedures::reboot::execute::{block, not_sent};
 use crate::procedures::reboot::observe::Observed;
-use crate::procedures::reboot::report::{record, report};
+use crate::procedures::reboot::report::{record, report, warn};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
-use crate::status::events;
 use crate::status::overwrite::{self, Overwritten};
 use crate::status::write;
 use ichor_api::reason::Reason;
@@ -116,7 +115,7 @@ pub async fn execute(
                 machine.and_then(|m| ichor_upgrade::Installer::parse(image).difference(m));
             let difference = difference.map(|parts| format!(", which has {parts}"));
             let message = format!("installing {image}{}", difference.unwrap_or_default());
-            observed.operation = report(ctx, observed, Running, installing, &message, None).await?;
+            observed.operation = report(ctx, observed, Running, installing, &message).await?;
             let sent = Box::pin(send(ctx, run, &Install, observed)).await?;
             // The installer takes minutes, in which pods that tolerate the cordon may arrive.
             run.state.drained = false;
@@ -137,16 +136,9 @@ pub async fn execute(
             let intent = observed.snapshot.intent.as_ref();
             let status = if intent.is_some_and(|(intent, _)| intent.sender_may_live) {
                 let message = "the request got no response, and the agent pod that sent it may still start the installer. The upgrade continues when that pod has restarted or is gone";
-                report(
-                    ctx,
-                    observed,
-                    Running,
-                    Reason::OutcomeUnknown,
-                    message,
-                    None,
-                )
+                report(ctx, observed, Running, Reason::OutcomeUnknown, message)
             } else {
-                report(ctx, observed, Running, installing, message, None)
+                report(ctx, observed, Running, installing, message)
             };
             run.wait(ctx, status, WhileWaiting::Keep { completes: true })
                 .await?;
@@ -210,7 +202,7 @@ async fn pull(
             .map(Some);
     }
     if observed.snapshot.started {
-        report(ctx, observed, Running, reason, &message, None).await?;
+        report(ctx, observed, Running, reason, &message).await?;
     } else {
         block(ctx, run, observed, Pending, reason, &message).await?;
     }
@@ -340,13 +332,6 @@ async fn pause(
     }
     undo_cordon(observed).await?;
     mark_reported(ctx, observed).await?;
-    events::rollout_warning(
-        ctx,
-        &observed.operation,
-        &observed.snapshot.machine,
-        *reason,
-        message,
-    )
-    .await;
+    warn(ctx, observed, *reason, message).await;
     Ok(Outcome::After(ctx.settings.retry))
 }
