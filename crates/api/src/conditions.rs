@@ -444,14 +444,6 @@ reasons! {
 }
 
 reasons! {
-    /// Reasons on an object that an agent stored without acting on it.
-    RecordedReason {
-        /// The agent did not implement the request.
-        NotActedOn,
-    }
-}
-
-reasons! {
     /// Reasons of `Joined=False`.
     NotJoinedReason {
         /// The machine's etcd member never became a voter.

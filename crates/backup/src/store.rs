@@ -71,11 +71,6 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the object or the bucket does not exist.
-    pub fn is_not_found(&self) -> bool {
-        matches!(self, Self::Request(_, Cause::Status(404, _)))
-    }
-
     /// Whether an upload may succeed although a listing failed with this error.
     pub fn permits_upload(&self) -> bool {
         match self {

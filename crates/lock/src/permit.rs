@@ -108,7 +108,6 @@ pub struct Permit<'l> {
 #[must_use = "say when the call has ended, and hear whether the lock was held until then"]
 pub struct Sending<'l> {
     lock: Option<&'l mut DisruptiveLock>,
-    step: String,
 }
 
 /// The state of the lock at the end of a call.
@@ -199,12 +198,6 @@ impl<'l> Permit<'l> {
         }
     }
 
-    /// The permitted step.
-    #[must_use]
-    pub fn step(&self) -> &str {
-        &self.step
-    }
-
     /// Whether the call may still be sent now.
     ///
     /// # Errors
@@ -236,20 +229,11 @@ impl<'l> Permit<'l> {
     /// [`PermitStale`]: the call must not be sent.
     pub fn begin(self) -> Result<Sending<'l>, PermitStale> {
         self.check()?;
-        Ok(Sending {
-            lock: self.lock,
-            step: self.step,
-        })
+        Ok(Sending { lock: self.lock })
     }
 }
 
 impl Sending<'_> {
-    /// The step in flight.
-    #[must_use]
-    pub fn step(&self) -> &str {
-        &self.step
-    }
-
     /// Waits until the lock is lost, so that the loss can be logged while the call is in flight. A
     /// call that was sent is never abandoned. Cancel-safe.
     pub async fn lost(&self) -> Lost {

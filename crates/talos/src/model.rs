@@ -148,14 +148,6 @@ pub struct Version {
     pub mode: String,
 }
 
-impl Version {
-    /// The major and minor version, if the tag contains them.
-    pub fn minor(&self) -> Option<(u32, u32)> {
-        let mut parts = self.tag.strip_prefix('v').unwrap_or(&self.tag).split('.');
-        Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
-    }
-}
-
 /// Whether a wiped machine fetches a configuration from an external source. If it does, it rejoins
 /// its cluster instead of staying in maintenance mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -510,17 +502,5 @@ mod tests {
                 "{text:?} was taken for an ID"
             );
         }
-    }
-
-    #[test]
-    fn minor_version_is_parsed_from_the_tag() {
-        let version = |tag: &str| Version {
-            tag: tag.to_owned(),
-            platform: String::new(),
-            mode: String::new(),
-        };
-        assert_eq!(version("v1.14.1").minor(), Some((1, 14)));
-        assert_eq!(version("v1.15.0-alpha.0-12-gabcdef").minor(), Some((1, 15)));
-        assert_eq!(version("unknown").minor(), None);
     }
 }
