@@ -1,10 +1,9 @@
 //! The guard that proves the lock is held, and the background task that renews the Lease.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{debug, info, warn};
 
@@ -94,7 +93,7 @@ pub(crate) struct Hold {
     record: tokio::sync::Mutex<LeaseRecord>,
     /// When the last successful renewal was sent, on the local clock.
     renewed_at: Mutex<Duration>,
-    lost: watch::Sender<Option<Lost>>,
+    lost: OnceLock<Lost>,
     /// The guard was released, handed over or dropped.
     ended: AtomicBool,
 }
@@ -122,8 +121,8 @@ impl Hold {
     /// Why the lock is lost, if it is. A loss is final. Reads the clock on every call, so that a
     /// process that was frozen detects the loss before its renewal task runs.
     fn lost(&self) -> Option<Lost> {
-        if let Some(lost) = self.lost.borrow().clone() {
-            return Some(lost);
+        if let Some(lost) = self.lost.get() {
+            return Some(lost.clone());
         }
         protocol::in_force(self.renewed_at(), self.now(), &self.process.durations)
             .err()
@@ -131,17 +130,11 @@ impl Hold {
     }
 
     fn lose(&self, lost: Lost) -> Lost {
-        let mut verdict = lost;
-        self.lost.send_if_modified(|known| {
-            if let Some(known) = known {
-                verdict = known.clone();
-                return false;
-            }
-            warn!(lease = %self.store.key(), holder = %self.tenure.holder, reason = %verdict, "cluster lock lost");
-            *known = Some(verdict.clone());
-            true
+        let first = self.lost.get_or_init(|| {
+            warn!(lease = %self.store.key(), holder = %self.tenure.holder, reason = %lost, "cluster lock lost");
+            lost
         });
-        verdict
+        first.clone()
     }
 
     fn nonce(&self) -> String {
@@ -260,7 +253,7 @@ impl DisruptiveLock {
             tenure,
             record: tokio::sync::Mutex::new(record),
             renewed_at: Mutex::new(sent),
-            lost: watch::Sender::new(None),
+            lost: OnceLock::new(),
             ended: AtomicBool::new(false),
         });
         let keeper = Arc::clone(&hold);
@@ -318,19 +311,10 @@ impl DisruptiveLock {
         self.hold.lost().is_some()
     }
 
-    /// Waits until the lock is lost and returns the reason. Cancel-safe.
-    pub async fn lost(&self) -> Lost {
-        if let Some(lost) = self.hold.lost() {
-            return lost;
-        }
-        let mut news = self.hold.lost.subscribe();
-        let verdict = news
-            .wait_for(Option::is_some)
-            .await
-            .ok()
-            .and_then(|lost| lost.clone());
-        // `self.hold` owns the sender, so the wait cannot end without a value.
-        verdict.unwrap_or(Lost::Cleared)
+    /// Why the lock is lost, if it is.
+    #[must_use]
+    pub fn verdict(&self) -> Option<Lost> {
+        self.hold.lost()
     }
 
     /// Renews the Lease now, in addition to the background renewals.
@@ -380,10 +364,6 @@ impl DisruptiveLock {
         &self.hold.process.durations
     }
 
-    pub(crate) fn verdict(&self) -> Option<Lost> {
-        self.hold.lost()
-    }
-
     pub(crate) async fn renew_for(&mut self, step: &StepNote) -> Result<Duration, RenewError> {
         self.hold.renew(Some(step)).await
     }
@@ -402,7 +382,7 @@ impl std::fmt::Debug for DisruptiveLock {
             .field("lease", &self.key())
             .field("holder", &self.hold.tenure.holder)
             .field("transitions", &self.hold.tenure.transitions)
-            .field("lost", &*self.hold.lost.borrow())
+            .field("lost", &self.hold.lost.get())
             .finish_non_exhaustive()
     }
 }

@@ -234,15 +234,6 @@ impl<'l> Permit<'l> {
 }
 
 impl Sending<'_> {
-    /// Waits until the lock is lost, so that the loss can be logged while the call is in flight. A
-    /// call that was sent is never abandoned. Cancel-safe.
-    pub async fn lost(&self) -> Lost {
-        match &self.lock {
-            Some(lock) => lock.lost().await,
-            None => std::future::pending().await,
-        }
-    }
-
     /// Ends the call, whatever its result, and reports whether the lock was held throughout.
     pub fn finish(self) -> CallGuard {
         let lost = self.lock.as_deref().and_then(DisruptiveLock::verdict);

@@ -149,9 +149,8 @@ async fn renewal_detects_a_lost_lease() {
         let mut lock = agent.acquire(&removal("cp-1")).await.unwrap();
         tamper(&store);
         let there = store.record();
-        let lost = tokio::time::timeout(secs(61), lock.lost())
-            .await
-            .expect(name);
+        pass(61).await;
+        let lost = lock.verdict().expect(name);
         assert_eq!(lost, expected, "{name}");
         assert!(lock.is_lost());
         // The loss is final, and the Lease is left unchanged.
@@ -228,7 +227,7 @@ async fn api_server_outage_loses_the_lock_only_at_the_margin() {
         assert_eq!(lock.is_lost(), lost, "{away} s: it never comes back");
         if lost {
             assert!(
-                matches!(lock.lost().await, Lost::NotRenewed { limit, .. } if limit == secs(270))
+                matches!(lock.verdict(), Some(Lost::NotRenewed { limit, .. }) if limit == secs(270))
             );
         }
     }
@@ -243,7 +242,8 @@ async fn hanging_renewals_lose_the_lock_before_it_expires() {
         store.fail_write(Fault::Hangs);
     }
     assert!(held_by(&b.acquire(&removal("cp-2")).await).is_some());
-    let lost = tokio::time::timeout(secs(299), lock.lost()).await.unwrap();
+    pass(299).await;
+    let lost = lock.verdict().unwrap();
     assert!(matches!(lost, Lost::NotRenewed { .. }), "{lost:?}");
 }
 
@@ -476,9 +476,10 @@ async fn a_lock_lost_during_a_call_makes_its_outcome_unknown() {
         .unwrap();
     pass(90).await;
     store.edit(|record| record.holder = Some("thief".into()));
-    let lost = tokio::time::timeout(secs(61), sending.lost())
-        .await
-        .unwrap();
+    pass(61).await;
+    let lost = Lost::Taken {
+        holder: "thief".into(),
+    };
     let outcome = sending.finish();
     assert!(!outcome.lock_held);
     assert_eq!(outcome.lost, Some(lost));
