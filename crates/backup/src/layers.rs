@@ -8,10 +8,8 @@
 use std::io::{self, BufReader, BufWriter, Cursor, Read, Write};
 
 use age::armor::ArmoredReader;
-use age::stream::StreamWriter;
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile, pq, x25519};
-use ichor_backup_settings::recipients::PublicKeys;
-pub use ichor_backup_settings::recipients::RecipientError;
+pub use ichor_backup_settings::recipients::{PublicKeys as Recipients, RecipientError};
 
 const BUFFER: usize = 128 << 10;
 /// Takes about half the CPU time of the default level, for about 10% larger backups.
@@ -54,37 +52,16 @@ impl Identities {
     }
 }
 
-/// age public keys of one type.
-pub struct Recipients(PublicKeys);
-
-impl Recipients {
-    /// Parses `spec.backup.recipients`.
-    pub fn parse(texts: &[String]) -> Result<Self, RecipientError> {
-        PublicKeys::parse(texts).map(Self)
-    }
-
-    /// Adds a new key, so that the backup can be read back without the user's private key.
-    pub(crate) fn add_ephemeral(&mut self) -> Identities {
-        if self.0.post_quantum {
-            let identity = pq::Identity::generate();
-            self.0.keys.push(Box::new(identity.to_public()));
-            Identities(vec![Box::new(identity)])
-        } else {
-            let identity = x25519::Identity::generate();
-            self.0.keys.push(Box::new(identity.to_public()));
-            Identities(vec![Box::new(identity)])
-        }
-    }
-
-    fn encrypt<W: Write>(&self, output: W) -> io::Result<StreamWriter<W>> {
-        let keys = self
-            .0
-            .keys
-            .iter()
-            .map(|key| key.as_ref() as &dyn age::Recipient);
-        Encryptor::with_recipients(keys)
-            .map_err(io::Error::other)?
-            .wrap_output(output)
+/// Adds a new key, so that the backup can be read back without the user's private key.
+pub(crate) fn add_ephemeral(recipients: &mut Recipients) -> Identities {
+    if recipients.post_quantum {
+        let identity = pq::Identity::generate();
+        recipients.keys.push(Box::new(identity.to_public()));
+        Identities(vec![Box::new(identity)])
+    } else {
+        let identity = x25519::Identity::generate();
+        recipients.keys.push(Box::new(identity.to_public()));
+        Identities(vec![Box::new(identity)])
     }
 }
 
@@ -94,9 +71,14 @@ pub(crate) fn pack<W: Write>(
     recipients: &Recipients,
     output: W,
 ) -> io::Result<W> {
+    let keys = recipients
+        .keys
+        .iter()
+        .map(|key| key.as_ref() as &dyn age::Recipient);
+    let encryptor = Encryptor::with_recipients(keys).map_err(io::Error::other)?;
     // age obscures the cause of an error while it writes the header, so that goes to a buffer.
     let output = BufWriter::with_capacity(BUFFER, output);
-    let mut encoder = zstd::Encoder::new(recipients.encrypt(output)?, LEVEL)?;
+    let mut encoder = zstd::Encoder::new(encryptor.wrap_output(output)?, LEVEL)?;
     for chunk in chunks {
         encoder.write_all(chunk.as_ref())?;
     }
@@ -179,11 +161,11 @@ mod tests {
             pq::Identity::generate().to_public().to_string(),
         ] {
             let mut recipients = Recipients::parse(&[key]).unwrap();
-            let right = recipients.add_ephemeral();
+            let right = add_ephemeral(&mut recipients);
             let packed = pack([b"data"], &recipients, Vec::new()).unwrap();
             assert_eq!(unpacked(&packed, &right).unwrap(), b"data");
             assert!(matches!(
-                unpacked(&packed, &recipients.add_ephemeral()),
+                unpacked(&packed, &add_ephemeral(&mut recipients)),
                 Err(Error::WrongKey)
             ));
             assert!(matches!(

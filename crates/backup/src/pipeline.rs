@@ -78,7 +78,7 @@ pub async fn prepare(
     mut recipients: Recipients,
     spool: Spool,
 ) -> Result<Prepared, Error> {
-    let key = recipients.add_ephemeral();
+    let key = layers::add_ephemeral(&mut recipients);
     let (database, object) = (EncryptedFile::new(spool.create()?)?, spool.create()?);
     let (to_verify, unverified) = mpsc::channel(QUEUE);
     let (to_pack, unpacked) = mpsc::channel(QUEUE);
