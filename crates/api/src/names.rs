@@ -179,12 +179,7 @@ pub fn lease_name(cluster: &str) -> String {
     if name.len() <= LIMIT {
         return name;
     }
-    let digest = Sha256::digest(cluster.as_bytes());
-    let mut hash = String::with_capacity(16);
-    for byte in &digest[..8] {
-        use std::fmt::Write as _;
-        let _ = write!(hash, "{byte:02x}");
-    }
+    let hash = format!("{:.16x}", Sha256::digest(cluster.as_bytes()));
     // Kubernetes names are ASCII, but user input may not be.
     let mut cut = LIMIT - hash.len() - 1;
     while !name.is_char_boundary(cut) {
