@@ -56,8 +56,6 @@ pub struct WebhookConfig {
     pub namespace: String,
     /// This pod's name, for the Events it writes.
     pub pod_name: String,
-    /// Name of the Service, used in the certificate's DNS names.
-    pub service: String,
     /// Where the serving certificate comes from.
     pub tls: TlsSource,
     /// Users that the rules treat specially.
@@ -73,8 +71,7 @@ impl WebhookConfig {
             listen: SocketAddr::from((std::net::Ipv6Addr::UNSPECIFIED, 9443)),
             namespace: namespace.to_owned(),
             pod_name: pod_name.to_owned(),
-            service: SERVICE.to_owned(),
-            tls: TlsSource::own(),
+            tls: TlsSource::Own,
             users,
             limits: Limits::default(),
         }
@@ -82,6 +79,6 @@ impl WebhookConfig {
 
     /// The DNS name that the API server expects in the certificate.
     pub fn server_name(&self) -> String {
-        format!("{}.{}.svc", self.service, self.namespace)
+        format!("{SERVICE}.{}.svc", self.namespace)
     }
 }

@@ -33,14 +33,12 @@ pub enum TlsError {
     },
     /// The certificate authority has not been created yet.
     #[error(
-        "Secret {namespace}/{name} with the webhook CA does not exist. Check the Deployment that creates it: {}",
+        "Secret {namespace}/{SECRET} with the webhook CA does not exist. Check the Deployment that creates it: {}",
         publisher_logs(namespace)
     )]
     NoAuthority {
         /// The Secret's namespace.
         namespace: String,
-        /// The Secret's name.
-        name: String,
     },
     /// A file that cannot be read.
     #[error("failed to read {path}: {source}")]
@@ -99,22 +97,7 @@ pub enum TlsSource {
     /// detected by content, because Secret volumes are updated by swapping symbolic links.
     Folder(PathBuf),
     /// A self-managed certificate authority, in a Secret that the replicas share.
-    Own {
-        /// Name of the Secret, in the agent's namespace.
-        secret: String,
-        /// Certificate lifetimes.
-        lifetimes: Lifetimes,
-    },
-}
-
-impl TlsSource {
-    /// A self-managed CA with the default Secret and lifetimes.
-    pub fn own() -> Self {
-        Self::Own {
-            secret: SECRET.to_owned(),
-            lifetimes: Lifetimes::default(),
-        }
-    }
+    Own,
 }
 
 /// Keeps the serving certificate valid.
@@ -136,12 +119,10 @@ impl Keeper {
                 path.clone(),
                 config.server_name(),
             ))),
-            TlsSource::Own { secret, lifetimes } => Source::Own(Box::new(own::OwnAuthority::new(
+            TlsSource::Own => Source::Own(Box::new(own::OwnAuthority::new(
                 client,
                 &config.namespace,
-                secret,
                 config.server_name(),
-                *lifetimes,
             ))),
         };
         Self {

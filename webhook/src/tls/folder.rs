@@ -2,7 +2,7 @@
 //!
 //! The files are polled, because the kubelet updates a Secret volume by replacing a symbolic link.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use jiff::Timestamp;
 
@@ -42,13 +42,9 @@ impl Folder {
         let path = self.path.join(name);
         let read = {
             let path = path.clone();
-            ichor_clock::blocking::spawn(move || read(&path)).await
+            ichor_clock::blocking::spawn(move || std::fs::read(path)).await
         };
         read.unwrap_or_else(|e| Err(std::io::Error::other(e)))
             .map_err(|source| TlsError::File { path, source })
     }
-}
-
-fn read(path: &Path) -> std::io::Result<Vec<u8>> {
-    std::fs::read(path)
 }

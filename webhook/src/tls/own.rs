@@ -12,6 +12,7 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
+use crate::config::SECRET;
 use crate::tls::authority::{Authority, Lifetimes};
 use crate::tls::served::{Certificates, Served};
 use crate::tls::{TlsError, ask, publisher_logs};
@@ -23,29 +24,19 @@ pub type Now = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 pub struct OwnAuthority {
     secrets: Api<Secret>,
     namespace: String,
-    name: String,
     server_name: String,
-    lifetimes: Lifetimes,
     now: Now,
     /// The certificate of the CA that signed the current leaf.
     signed_by: Option<String>,
 }
 
 impl OwnAuthority {
-    /// Signs certificates for `server_name` with the CA in Secret `namespace`/`name`.
-    pub fn new(
-        client: Client,
-        namespace: &str,
-        name: &str,
-        server_name: String,
-        lifetimes: Lifetimes,
-    ) -> Self {
+    /// Signs certificates for `server_name` with the CA in the Secret [`SECRET`] of `namespace`.
+    pub fn new(client: Client, namespace: &str, server_name: String) -> Self {
         Self {
             secrets: Api::namespaced(client, namespace),
             namespace: namespace.to_owned(),
-            name: name.to_owned(),
             server_name,
-            lifetimes,
             now: Arc::new(Timestamp::now),
             signed_by: None,
         }
@@ -61,11 +52,10 @@ impl OwnAuthority {
     /// Signs a new leaf if the CA has changed or half of the leaf's lifetime has passed.
     pub async fn pass(&mut self, certificates: &Certificates) -> Result<(), TlsError> {
         let now = (self.now)();
-        let what = || format!("read Secret {}/{}", self.namespace, self.name);
-        let secret = ask(what, self.secrets.get_opt(&self.name)).await?;
+        let what = || format!("read Secret {}/{SECRET}", self.namespace);
+        let secret = ask(what, self.secrets.get_opt(SECRET)).await?;
         let secret = secret.ok_or_else(|| TlsError::NoAuthority {
             namespace: self.namespace.clone(),
-            name: self.name.clone(),
         })?;
         let authority = Authority::read(&secret, now)?;
         let fresh = certificates.current().is_some_and(|served| {
@@ -83,7 +73,7 @@ impl OwnAuthority {
                 publisher_logs(&self.namespace)
             );
         }
-        let (chain, key) = authority.leaf(&self.server_name, now, self.lifetimes.leaf)?;
+        let (chain, key) = authority.leaf(&self.server_name, now, Lifetimes::default().leaf)?;
         let what = "a new serving certificate";
         let served = Served::check(
             what,

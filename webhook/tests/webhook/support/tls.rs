@@ -166,13 +166,7 @@ pub struct Replica {
 
 impl Replica {
     pub fn new(api: &FakeApi, clock: &Clock) -> Self {
-        let authority = OwnAuthority::new(
-            api.client(),
-            "ichor-system",
-            "ichor-webhook-tls",
-            config().server_name(),
-            Lifetimes::default(),
-        );
+        let authority = OwnAuthority::new(api.client(), "ichor-system", config().server_name());
         Self {
             authority: authority.with_time(clock.tells()),
             certificates: Arc::new(Certificates::new(Metrics::default())),
