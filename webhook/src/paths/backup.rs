@@ -1,13 +1,10 @@
 //! Admission rules for `spec.backup` of a TalosCluster.
 
-use ichor_admission::cluster;
 use ichor_api::TalosCluster;
 
-use crate::access::override_permission;
 use crate::answer::{Admitted, Refusal};
 use crate::judge::Judge;
-use crate::record::OverrideUse;
-use crate::review::{Operation, Request};
+use crate::review::Request;
 
 const BACKUP_GATE: &str = "backup-gate";
 
@@ -25,34 +22,12 @@ pub(super) async fn authorize(
     judge: &Judge,
     request: &Request,
     old: Option<&TalosCluster>,
+    new: &TalosCluster,
 ) -> Result<Admitted, Refusal> {
-    if request.exempt || old.is_none() || !sets_destination(old, &request.wanted()?) {
-        return Ok(Admitted::default());
+    let mut admitted = Admitted::default();
+    if !request.exempt && old.is_some() && sets_destination(old, new) {
+        let change = "a backup contains every Secret of the cluster, so setting spec.backup.s3 or spec.backup.recipients";
+        admitted.crossing = Some(judge.require_override(request, BACKUP_GATE, change).await?);
     }
-    if !judge.may_override(request).await? {
-        let permission = override_permission(request, "talosclusters", request.name());
-        return Err(Refusal::rule(
-            BACKUP_GATE,
-            format!(
-                "a backup contains every Secret of the cluster, so setting spec.backup.s3 or spec.backup.recipients outside Git requires {permission}"
-            ),
-        ));
-    }
-    Ok(Admitted {
-        crossing: Some(OverrideUse::of(BACKUP_GATE)),
-        ..Admitted::default()
-    })
-}
-
-pub(super) fn validate(request: &Request) -> Result<(), Refusal> {
-    let old: Option<TalosCluster> = match request.operation {
-        Operation::Create => None,
-        Operation::Update => Some(request.stored()?),
-        Operation::Delete | Operation::Other => return Ok(()),
-    };
-    Ok(cluster::backup(
-        old.as_ref(),
-        &request.wanted()?,
-        ichor_clock::now(),
-    )?)
+    Ok(admitted)
 }

@@ -8,7 +8,7 @@ use ichor_rules::deletion::list;
 use ichor_rules::workers;
 use ichor_text::count;
 
-use super::rollout;
+use super::{backup, mode, rollout, upgrade};
 use crate::access::override_permission;
 use crate::answer::{Admitted, Refusal, TRACKED};
 use crate::judge::Judge;
@@ -18,29 +18,22 @@ use crate::review::{Operation, Request};
 
 /// Validates a write to a TalosCluster.
 pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
-    super::backup::validate(request)?;
-    let admitted = judge_settings(judge, request).await?;
     let old: Option<TalosCluster> = match request.operation {
         Operation::Create => None,
         Operation::Update => Some(request.stored()?),
-        Operation::Delete | Operation::Other => return Ok(admitted),
+        Operation::Delete => return delete(judge, request).await,
+        Operation::Other => return Ok(Admitted::default()),
     };
-    let admitted = admitted.and(super::backup::authorize(judge, request, old.as_ref()).await?);
-    Ok(admitted.and(super::upgrade::cluster(judge, request, old.as_ref()).await?))
-}
-
-async fn judge_settings(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
-    match request.operation {
-        Operation::Create => rollout::judge(judge, request, None).await,
-        Operation::Update => {
-            let old: TalosCluster = request.stored()?;
-            let admitted = rollout::judge(judge, request, Some(&old)).await?;
-            let admitted = admitted.and(super::mode::cluster(judge, request, &old).await?);
-            Ok(admitted.and(update(judge, request).await?))
-        }
-        Operation::Delete => delete(judge, request).await,
-        Operation::Other => Ok(Admitted::default()),
+    let new: TalosCluster = request.wanted()?;
+    let (old, new) = (old.as_ref(), &new);
+    ichor_admission::cluster::backup(old, new, ichor_clock::now())?;
+    let mut admitted = rollout::judge(judge, request, old, new).await?;
+    if let Some(old) = old {
+        admitted = admitted.and(mode::cluster(judge, request, old, new).await?);
+        admitted = admitted.and(update(judge, request, old, new).await?);
     }
+    admitted = admitted.and(backup::authorize(judge, request, old, new).await?);
+    Ok(admitted.and(upgrade::cluster(judge, request, old, new).await?))
 }
 
 async fn delete(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
@@ -52,7 +45,7 @@ async fn delete(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     if cluster.spec.deletion_policy == DeletionPolicy::Reset {
         if cluster.is_observed() {
             let action = "delete a TalosCluster with deletionPolicy Reset";
-            return Err(super::mode::refusal(request, &cluster, action));
+            return Err(mode::refusal(request, &cluster, action));
         }
         admitted.warnings.push(format!(
             "TalosCluster {} has deletionPolicy Reset, so its machines will be wiped",
@@ -122,9 +115,12 @@ async fn tracked_machines(judge: &Judge, request: &Request) -> Result<Admitted, 
     })
 }
 
-async fn update(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
-    let old: TalosCluster = request.stored()?;
-    let new: TalosCluster = request.wanted()?;
+async fn update(
+    judge: &Judge,
+    request: &Request,
+    old: &TalosCluster,
+    new: &TalosCluster,
+) -> Result<Admitted, Refusal> {
     if old.is_being_deleted() {
         return Ok(Admitted::default());
     }

@@ -72,8 +72,8 @@ pub(super) async fn cluster(
     judge: &Judge,
     request: &Request,
     old: &TalosCluster,
+    new: &TalosCluster,
 ) -> Result<Admitted, Refusal> {
-    let new: TalosCluster = request.wanted()?;
     let mut admitted = Admitted::default();
     if !old.is_observed() {
         if new.is_observed() {
@@ -84,7 +84,7 @@ pub(super) async fn cluster(
     if new.is_observed() {
         let is_retargeted = |c: &Component| old.target_id(*c) != new.target_id(*c);
         if new.manages_versions() && Component::ALL.iter().any(is_retargeted) {
-            let warning = format!("no upgrade starts: {}", mode::cause(&new));
+            let warning = format!("no upgrade starts: {}", mode::cause(new));
             admitted.warnings.push(warning);
         }
         return Ok(admitted);
@@ -109,7 +109,7 @@ pub(super) async fn cluster(
         )
     };
     match tokio::time::timeout(judge.limits.lookup / 2, reads).await {
-        Ok(Ok((machines, patches))) => admitted.warnings.extend(pending(&new, &machines, &patches)),
+        Ok(Ok((machines, patches))) => admitted.warnings.extend(pending(new, &machines, &patches)),
         _ => admitted.warnings.push(
             "Manage mode starts all pending upgrades, patches and joins. To see them: kubectl ichor status".to_owned(),
         ),

@@ -32,13 +32,9 @@ pub const UPGRADE_GATE: &str = "upgrade-gate";
 
 /// Validates a write to a TalosOperation.
 pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
-    match request.operation {
-        Operation::Create => create(judge, request).await,
-        _ => Ok(Admitted::default()),
+    if request.operation != Operation::Create {
+        return Ok(Admitted::default());
     }
-}
-
-async fn create(judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
     let wanted: TalosOperation = request.wanted()?;
     let spec = &wanted.spec;
     if spec.operation().is_none() {

@@ -18,11 +18,11 @@ pub(super) async fn judge(
     judge: &Judge,
     request: &Request,
     old: Option<&TalosCluster>,
+    new: &TalosCluster,
 ) -> Result<Admitted, Refusal> {
-    let new: TalosCluster = request.wanted()?;
-    cluster::rollout(old, &new, ichor_clock::now())?;
-    cluster::storage(old, &new)?;
-    let checks = cluster::new_health_checks(old, &new).into_iter();
+    cluster::rollout(old, new, ichor_clock::now())?;
+    cluster::storage(old, new)?;
+    let checks = cluster::new_health_checks(old, new).into_iter();
     let reviews = checks
         .filter(|_| new.is_local())
         .map(|(index, check)| require_list(judge, request, index, check));

@@ -15,8 +15,8 @@ pub(super) async fn cluster(
     judge: &Judge,
     request: &Request,
     old: Option<&TalosCluster>,
+    new: &TalosCluster,
 ) -> Result<Admitted, Refusal> {
-    let new: TalosCluster = request.wanted()?;
     let mut admitted = Admitted::default();
     // Removing or moving an entry also changes which installer a machine gets.
     if new.installers() != old.map_or(&[][..], TalosCluster::installers) && !request.exempt {
@@ -36,7 +36,7 @@ pub(super) async fn cluster(
     }) {
         let machines = judge.reader.machines_of(&request.namespace, request.name());
         if let Ok(Ok(machines)) = tokio::time::timeout(judge.limits.lookup / 2, machines).await {
-            let plan = ichor_upgrade::plan(&new, machines.iter());
+            let plan = ichor_upgrade::plan(new, machines.iter());
             if let Some(blocker) = plan.blockers.first().or(plan.blocked_workers.first())
                 && !is_rolling_back(judge, request).await
             {
