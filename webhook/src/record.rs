@@ -21,11 +21,11 @@ use ichor_text::printable;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::Api;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use self::persisted::persisted;
-use self::store::{Warning, admit, name_caller, remember};
+use self::store::{Warning, merge_status, remember};
 use crate::answer::{Admitted, TRACKED, said};
 use crate::judge::Judge;
 use crate::metrics::CertificateLabels;
@@ -94,19 +94,11 @@ pub(crate) fn spawn(judge: &Arc<Judge>, request: Request, admitted: Admitted) {
     let Some(kind) = Kind::of_resource(&request.resource.resource).filter(|_| is_write) else {
         return;
     };
-    if kind == Kind::Machine && begins_removal(judge, &request) {
+    if let Some((subject, status)) = status_record(judge, kind, &request, &admitted) {
         let (task, request) = (judge.clone(), request.clone());
         judge.tasks.spawn(async move {
-            if let Err(error) = name_requester(&task, &request).await {
-                log_failure(&request, "the user who requested a removal", &error);
-            }
-        });
-    }
-    if let Some(admission) = admission(judge, &request, &admitted) {
-        let (task, request) = (judge.clone(), request.clone());
-        judge.tasks.spawn(async move {
-            if let Err(error) = store_admission(&task, &request, &admission).await {
-                log_failure(&request, "the admission of an operation", &error);
+            if let Err(error) = store_status(&task, kind, &request, status).await {
+                log_failure(&request, subject, &error);
             }
         });
     }
@@ -172,11 +164,19 @@ fn begins_removal(judge: &Judge, request: &Request) -> bool {
         && !judge.users.is_agent(&request.user_info.username)
 }
 
-async fn name_requester(judge: &Judge, request: &Request) -> Result<(), kube::Error> {
-    match persisted(judge, Kind::Machine, request).await? {
-        Some(uid) => name_caller(judge, request, &uid, "requestedBy").await,
-        None => Ok(()),
+/// What the status of the written object records: a description for the log, and the fields.
+fn status_record(
+    judge: &Judge,
+    kind: Kind,
+    request: &Request,
+    admitted: &Admitted,
+) -> Option<(&'static str, Value)> {
+    if kind == Kind::Machine && begins_removal(judge, request) {
+        let status = json!({ "removal": { "requestedBy": request.user_info.username } });
+        return Some(("the user who requested a removal", status));
     }
+    let status = json!({ "admission": admission(judge, request, admitted)? });
+    Some(("the admission of an operation", status))
 }
 
 /// The record for a new operation. A reset has one only if its TalosMachine exists.
@@ -193,13 +193,14 @@ fn admission(judge: &Judge, request: &Request, admitted: &Admitted) -> Option<Op
     Some(admission)
 }
 
-async fn store_admission(
+async fn store_status(
     judge: &Judge,
+    kind: Kind,
     request: &Request,
-    admission: &OperationAdmission,
+    status: Value,
 ) -> Result<(), kube::Error> {
-    match persisted(judge, Kind::Operation, request).await? {
-        Some(uid) => admit(judge, request, &uid, admission).await,
+    match persisted(judge, kind, request).await? {
+        Some(uid) => merge_status(judge, kind, request, &uid, status).await,
         None => Ok(()),
     }
 }
@@ -235,7 +236,8 @@ async fn record(
     // Each record is attempted even if an earlier one failed.
     let mut result = Ok(());
     if crossing.waives_last_worker {
-        result = name_caller(judge, request, &uid, "lastWorkerWaivedBy").await;
+        let status = json!({ "removal": { "lastWorkerWaivedBy": request.user_info.username } });
+        result = merge_status(judge, Kind::Machine, request, &uid, status).await;
     }
     let created = event(judge, kind, request, verb, &uid, doubt).await;
     if let Some(machine_uid) = crossing.machine_uid {

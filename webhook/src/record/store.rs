@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use ichor_api::TalosCluster;
 use ichor_api::audit::{AuditAction, AuditRecord};
 use ichor_api::cluster::OverrideRecord;
-use ichor_api::operation::OperationAdmission;
+use ichor_api::{TalosCluster, TalosClusterStatus};
 use ichor_k8s::event::{NewEvent, Writer};
 use ichor_text::printable;
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -95,29 +94,8 @@ impl Warning<'_> {
     }
 }
 
-/// Writes the user's name to `status.removal.FIELD` of the TalosMachine with this UID.
-pub(super) async fn name_caller(
-    judge: &Judge,
-    request: &Request,
-    uid: &str,
-    field: &str,
-) -> Result<(), kube::Error> {
-    let status = json!({ "removal": { field: request.user_info.username } });
-    merge_status(judge, Kind::Machine, request, uid, status).await
-}
-
-/// Writes `status.admission` of the TalosOperation with this UID.
-pub(super) async fn admit(
-    judge: &Judge,
-    request: &Request,
-    uid: &str,
-    admission: &OperationAdmission,
-) -> Result<(), kube::Error> {
-    let status = json!({ "admission": admission });
-    merge_status(judge, Kind::Operation, request, uid, status).await
-}
-
-async fn merge_status(
+/// Merges `status` into the status of the request's object, if the object still has this UID.
+pub(super) async fn merge_status(
     judge: &Judge,
     kind: Kind,
     request: &Request,
@@ -154,26 +132,6 @@ pub(super) async fn remember(
     cluster: &str,
     entry: &OverrideRecord,
 ) -> Result<(), kube::Error> {
-    let api: Api<TalosCluster> = Api::namespaced(judge.client.clone(), namespace);
-    let mut backoff = Backoff::default();
-    let mut may_be_stored = false;
-    while let Err(error) = append(&api, cluster, entry, may_be_stored).await {
-        may_be_stored |= is_transient(&error);
-        backoff.after(error).await?;
-    }
-    Ok(())
-}
-
-async fn append(
-    api: &Api<TalosCluster>,
-    cluster: &str,
-    entry: &OverrideRecord,
-    may_be_stored: bool,
-) -> Result<(), kube::Error> {
-    let Some(found) = api.get_opt(cluster).await? else {
-        return Ok(());
-    };
-    let mut list = found.status.map(|s| s.overrides).unwrap_or_default();
     // A stored time has whole seconds, and the controller may have settled the entry since.
     let is_entry = |stored: &OverrideRecord| {
         let normalized = OverrideRecord {
@@ -185,18 +143,15 @@ async fn append(
         };
         normalized == *entry && stored.time.0.as_second() == entry.time.0.as_second()
     };
-    if may_be_stored && list.iter().any(is_entry) {
-        return Ok(());
-    }
-    list.push(entry.clone());
-    list.drain(..list.len().saturating_sub(REMEMBERED));
-    let patch = Patch::Merge(json!({
-        "metadata": { "resourceVersion": found.metadata.resource_version },
-        "status": { "overrides": list },
-    }));
-    api.patch_status(cluster, &PatchParams::default(), &patch)
-        .await
-        .map(drop)
+    let append = |status: TalosClusterStatus, may_be_stored: bool| {
+        let mut list = status.overrides;
+        if may_be_stored && list.iter().any(is_entry) {
+            return None;
+        }
+        list.push(entry.clone());
+        Some(json!({ "overrides": newest(&list) }))
+    };
+    update_status(judge, namespace, cluster, append).await
 }
 
 /// Adds the records to `status.audit`, if the TalosCluster exists.
@@ -206,37 +161,54 @@ pub(super) async fn audit(
     cluster: &str,
     records: &[AuditRecord],
 ) -> Result<(), kube::Error> {
-    let api: Api<TalosCluster> = Api::namespaced(judge.client.clone(), namespace);
-    let mut backoff = Backoff::default();
-    while let Err(error) = append_audit(&api, cluster, records).await {
-        backoff.after(error).await?;
-    }
-    Ok(())
+    let append = |status: TalosClusterStatus, _: bool| {
+        let mut list = status.audit;
+        for new in records {
+            // A repetition replaces its record, so that neither retries nor an editor can fill the list.
+            list.retain(|old| {
+                (&old.action, &old.uid, &old.user) != (&new.action, &new.uid, &new.user)
+                    || (old.detail != new.detail && new.action != AuditAction::Skipped)
+            });
+            list.push(new.clone());
+        }
+        Some(json!({ "audit": newest(&list) }))
+    };
+    update_status(judge, namespace, cluster, append).await
 }
 
-async fn append_audit(
-    api: &Api<TalosCluster>,
+fn newest<T>(list: &[T]) -> &[T] {
+    &list[list.len().saturating_sub(REMEMBERED)..]
+}
+
+/// Reads the TalosCluster, and writes the status fields that `change` returns, if any. The second
+/// argument of `change` is whether an earlier attempt may have been stored.
+async fn update_status(
+    judge: &Judge,
+    namespace: &str,
     cluster: &str,
-    records: &[AuditRecord],
+    change: impl Fn(TalosClusterStatus, bool) -> Option<Value>,
 ) -> Result<(), kube::Error> {
-    let Some(found) = api.get_opt(cluster).await? else {
-        return Ok(());
-    };
-    let mut list = found.status.map(|s| s.audit).unwrap_or_default();
-    for new in records {
-        // A repetition replaces its record, so that neither retries nor an editor can fill the list.
-        list.retain(|old| {
-            (&old.action, &old.uid, &old.user) != (&new.action, &new.uid, &new.user)
-                || (old.detail != new.detail && new.action != AuditAction::Skipped)
-        });
-        list.push(new.clone());
+    let api: Api<TalosCluster> = Api::namespaced(judge.client.clone(), namespace);
+    let mut backoff = Backoff::default();
+    let mut may_be_stored = false;
+    loop {
+        let attempt = async {
+            if let Some(found) = api.get_opt(cluster).await?
+                && let Some(status) = change(found.status.unwrap_or_default(), may_be_stored)
+            {
+                let patch = Patch::Merge(json!({
+                    "metadata": { "resourceVersion": found.metadata.resource_version },
+                    "status": status,
+                }));
+                api.patch_status(cluster, &PatchParams::default(), &patch)
+                    .await?;
+            }
+            Ok::<(), kube::Error>(())
+        };
+        let Err(error) = attempt.await else {
+            return Ok(());
+        };
+        may_be_stored |= is_transient(&error);
+        backoff.after(error).await?;
     }
-    list.drain(..list.len().saturating_sub(REMEMBERED));
-    let patch = Patch::Merge(json!({
-        "metadata": { "resourceVersion": found.metadata.resource_version },
-        "status": { "audit": list },
-    }));
-    api.patch_status(cluster, &PatchParams::default(), &patch)
-        .await
-        .map(drop)
 }
