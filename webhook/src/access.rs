@@ -1,13 +1,13 @@
 //! Checks the permissions of the requesting user with a SubjectAccessReview.
 
 use ichor_api::names;
-use ichor_rules::{Check, Verdict};
+use ichor_rules::Check;
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
 };
 use kube::api::{Api, PostParams};
 
-use crate::answer::{Refusal, said};
+use crate::answer::{Refusal, require, said};
 use crate::judge::Judge;
 use crate::record::OverrideUse;
 use crate::review::Request;
@@ -129,14 +129,12 @@ impl Judge {
         request: &Request,
         check: &Check,
     ) -> Result<Option<OverrideUse>, Refusal> {
-        if check.verdict != Verdict::Refuse {
-            return Ok(None);
+        match require(check) {
+            Err(refusal) if self.may_override(request).await? => {
+                Ok(Some(OverrideUse::of(refusal.rule_name())))
+            }
+            result => result.map(|()| None),
         }
-        let rule = check.rule.as_str();
-        if self.may_override(request).await? {
-            return Ok(Some(OverrideUse::of(rule)));
-        }
-        Err(Refusal::rule(rule, check.cause.message.clone()))
     }
 }
 

@@ -187,12 +187,14 @@ pub fn router(judge: Arc<Judge>) -> Router {
 async fn answer(entry: Entry, judge: Arc<Judge>, body: Result<Bytes, BytesRejection>) -> Response {
     let body = match body {
         Ok(body) => body,
-        Err(rejection) => return plain(rejection.status(), &rejection.body_text()),
+        Err(rejection) => return (rejection.status(), rejection.body_text()).into_response(),
     };
     let began = Instant::now();
     let mut request = match Request::parse(&body) {
         Ok(request) => request,
-        Err(Malformed { uid: None, message }) => return plain(StatusCode::BAD_REQUEST, &message),
+        Err(Malformed { uid: None, message }) => {
+            return (StatusCode::BAD_REQUEST, message).into_response();
+        }
         Err(Malformed {
             uid: Some(uid),
             message,
@@ -274,8 +276,4 @@ async fn judged(
         return Ok(Admitted::default().unchecked(request, &cause));
     }
     Err(Refusal::CannotTell { cause })
-}
-
-fn plain(status: StatusCode, message: &str) -> Response {
-    (status, message.to_owned()).into_response()
 }

@@ -148,22 +148,12 @@ async fn update(
 
 impl Refusal {
     /// Rewords the denial of a deletion for a request that adds an ownerReference.
-    pub(crate) fn of_an_owner(self) -> Self {
-        let told = |message| {
-            format!(
+    pub(crate) fn of_an_owner(mut self) -> Self {
+        if let Self::Rule { message, .. } | Self::Tracked { message, .. } = &mut self {
+            *message = format!(
                 "adding an ownerReference allows garbage collection, so it is checked like a deletion: {message}"
-            )
-        };
-        match self {
-            Self::Rule { rule, message } => Self::Rule {
-                rule,
-                message: told(message),
-            },
-            Self::Tracked { manager, message } => Self::Tracked {
-                manager,
-                message: told(message),
-            },
-            other => other,
+            );
         }
+        self
     }
 }
