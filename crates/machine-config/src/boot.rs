@@ -102,14 +102,15 @@ pub fn observe(
     {
         return None;
     }
-    let (config, store) = (Config::parse(text)?, Store::new(context, recorded));
-    let mut entries = migrate(&store, recorded, &config);
+    let config = Config::parse(text)?;
+    let store = Store::new(context, &config, recorded);
+    let mut entries = migrate(&store, recorded);
     for own in entries
         .iter_mut()
         .filter(|own| own.version.is_some() && is_outdated(own))
     {
         if own.state == EntryState::Conflict
-            || observe_entry(&store, own, &config, boot) == Err(KeyError::Lost)
+            || observe_entry(&store, own, boot) == Err(KeyError::Lost)
         {
             (own.boot_id, own.previous) = (None, None);
         }
@@ -120,7 +121,6 @@ pub fn observe(
 fn observe_entry(
     store: &Store<'_>,
     own: &mut ConfigurationEntry,
-    config: &Config,
     boot: &str,
 ) -> Result<(), KeyError> {
     let entry = Entry::of(own);
@@ -128,7 +128,7 @@ fn observe_entry(
     if slot.is_secret && store.context.seal.is_none() {
         return Err(KeyError::Unavailable);
     }
-    let booted = slot.read(config);
+    let booted = slot.actual();
     let original = slot.original(own, &booted)?;
     let mut previous = if let Some(previous) = &own.previous {
         previous.clone()

@@ -227,13 +227,13 @@ pub fn plan(
     if let Some(entries) = boot::observe(context, recorded, text, boot) {
         return Ok(Plan::recording(context, entries));
     }
-    let store = Store::new(context, recorded);
-    if let Some(plan) = trial::conclude(&store, recorded, wanted, active, (&config, text))? {
+    let store = Store::new(context, &config, recorded);
+    if let Some(plan) = trial::conclude(&store, recorded, wanted, active, text)? {
         return Ok(plan);
     }
-    let regrouped = regroup(&store, recorded, wanted, &config).map_err(|_| PlanError::Encrypted)?;
+    let regrouped = regroup(&store, recorded, wanted).map_err(|_| PlanError::Encrypted)?;
     let record = read_record(&regrouped);
-    let (mut steps, mut held) = decide(&store, &config, &record, wanted, Some(boot));
+    let (mut steps, mut held) = decide(&store, &record, wanted, Some(boot));
     node::keep_earlier_holds(&store, &mut held);
     join_replacements(&mut steps);
     let first = steps
@@ -243,7 +243,7 @@ pub fn plan(
     let effect = first.map_or(Effect::Live, |batch| batch.effect);
     let released = steps.iter().flat_map(|(_, step)| step.released.clone());
     let mut plan = Plan {
-        left_behind: left_behind::update(&store, &config, &record, released.collect()),
+        left_behind: left_behind::update(&store, &record, released.collect()),
         effect,
         held,
         closures: network::closures(context, &config, &steps),
@@ -308,7 +308,7 @@ pub fn plan(
             running.retain(|(entry, _)| changes.iter().all(|(changed, _)| changed != entry));
             changes.extend(running);
         }
-        let order = order::on_running_machine(&store, &config, &record, &changes);
+        let order = order::on_running_machine(&store, &record, &changes);
         plan.text = Some(order::arrange(write(&config, text, changes)?, &order)?);
     }
     Ok(plan)
@@ -347,12 +347,12 @@ pub fn merge_all(
     text: &str,
 ) -> Result<Plan, PlanError> {
     let config = managed(recorded, text)?;
-    let mut store = Store::new(context, recorded);
+    let mut store = Store::new(context, &config, recorded);
     store.is_base = true;
-    let recorded = migrate(&store, recorded, &config);
-    let recorded = regroup(&store, &recorded, wanted, &config).map_err(|_| PlanError::Encrypted)?;
+    let recorded = migrate(&store, recorded);
+    let recorded = regroup(&store, &recorded, wanted).map_err(|_| PlanError::Encrypted)?;
     let record = read_record(&recorded);
-    let (steps, held) = decide(&store, &config, &record, wanted, None);
+    let (steps, held) = decide(&store, &record, wanted, None);
     let mut plan = Plan {
         held,
         ..Plan::recording(context, Vec::new())
@@ -372,7 +372,7 @@ pub fn merge_all(
     }
     if !changes.is_empty() {
         order::sort_changes(&store, &mut changes);
-        let order = order::on_base(&store, &config, &changes);
+        let order = order::on_base(&store, &changes);
         plan.text = Some(order::arrange(write(&config, text, changes)?, &order)?);
     }
     Ok(plan)
@@ -397,7 +397,6 @@ type Steps<'e> = Vec<(&'e Entry, Step)>;
 /// Decides every entry. One whose change is held continues with its recorded value.
 fn decide<'e>(
     store: &Store<'_>,
-    config: &Config,
     recorded: &'e Record<'_>,
     wanted: &'e Wanted,
     boot: Option<&str>,
@@ -406,7 +405,7 @@ fn decide<'e>(
     entries.sort();
     entries.dedup();
     let run = |wanted: &Wanted| {
-        let planner = Planner::new(store, config, recorded, wanted, boot);
+        let planner = Planner::new(store, recorded, wanted, boot);
         let left = crate::remembered(store.context.machine)
             .iter()
             .map(|left| left.value.len());
@@ -445,11 +444,11 @@ fn decide<'e>(
     };
     let (steps, mut held) = run(wanted);
     let checks = [network::holds, data::holds, network::identity_holds];
-    let mut of_groups = Vec::from(checks.map(|holds| holds(store.context, config, &steps)));
+    let mut of_groups = Vec::from(checks.map(|holds| holds(store, &steps)));
     // A joining machine gets only the moves that its peers run with.
-    of_groups.extend(boot.map(|_| moves::holds(store.context, config, &steps)));
+    of_groups.extend(boot.map(|_| moves::holds(store, &steps)));
     let risk_data: Vec<_> = of_groups[1].iter().map(|(entry, _)| *entry).collect();
-    let unbootable = data::unbootable(store.context, config, &steps);
+    let unbootable = data::unbootable(store, &steps);
     for (entry, why) in of_groups.iter().flatten().chain(&unbootable) {
         let is_new = held
             .iter()
@@ -475,7 +474,7 @@ fn decide<'e>(
             held.push(held_change(entry, old, wanted.get(*entry), &why));
         }
     }
-    let planner = Planner::new(store, config, recorded, wanted, boot);
+    let planner = Planner::new(store, recorded, wanted, boot);
     let mut rest = wanted.clone();
     for change in &held {
         let entry = Entry::new(&change.map, &change.key);

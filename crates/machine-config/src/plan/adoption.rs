@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::left_behind;
 use super::ownership::Ownership;
-use crate::config::Config;
 use crate::entry::{Entry, MOVED, is_within, moved_into};
 use crate::record::codec::{self, Layer};
 use crate::record::owned_value;
@@ -31,17 +30,16 @@ fn add(names: &mut Vec<String>, name: &String) {
 }
 
 /// Talos' generated value of the entry.
-fn default(slot: Slot<'_>, config: &Config) -> Option<Value> {
+fn default(slot: Slot<'_>) -> Option<Value> {
     // Deleting a document also deletes its moved settings, whose defaults do not apply to the other form.
     let is_implied = slot.entry.is_container()
         && MOVED.iter().any(|(path, kind, _)| {
-            let mut patches = slot.store.patches.iter().flat_map(|parsed| &parsed.entries);
             is_within(&slot.entry.map, path)
-                && slot.store.defaults(config).find(kind, "").is_none()
-                && patches.any(|entries| entries.deletes(&Entry::new(*kind, "")))
+                && slot.store.defaults().find(kind, "").is_none()
+                && slot.store.deletes(&Entry::new(*kind, ""))
         });
     slot.store
-        .defaults(config)
+        .defaults()
         .get(slot.entry)
         .filter(|_| !is_implied)
 }
@@ -60,15 +58,10 @@ fn subtract<'l>(
 }
 
 /// `original` with Talos' defaults in place of the values of `layers`.
-pub(super) fn without(
-    slot: Slot<'_>,
-    original: &Content,
-    layers: &[Layer],
-    config: &Config,
-) -> Content {
+pub(super) fn without(slot: Slot<'_>, original: &Content, layers: &[Layer]) -> Content {
     slot.refill(
         &subtract(slot, original, layers),
-        default(slot, config).as_ref(),
+        default(slot).as_ref(),
         layers,
     )
 }
@@ -89,7 +82,6 @@ impl Ownership<'_> {
         &mut self,
         old: Option<&ConfigurationEntry>,
         wanted: Option<&(String, String)>,
-        config: &Config,
     ) -> bool {
         let recorded = old.and_then(|old| Some(codec::layers(owned_value(old)?, &old.patch)));
         let layers = Layers {
@@ -104,7 +96,7 @@ impl Ownership<'_> {
         let (unadopted, adopters) = (self.original.clone(), self.adopted_by.clone());
         if may_adopt {
             // Earlier releases recorded no defaults.
-            self.add_defaults(&layers.recorded, config);
+            self.add_defaults(&layers.recorded);
         }
         for Layer { patch, .. } in &layers.wanted {
             let is_new =
@@ -123,10 +115,10 @@ impl Ownership<'_> {
         let mut may_have_new_rank = false;
         if may_adopt {
             let released = self.original.clone();
-            inherited.extend(self.reclaim(left, &layers, !heirs.is_empty(), config));
+            inherited.extend(self.reclaim(left, &layers, !heirs.is_empty()));
             // The record does not say where a patch that has left ranked among the others.
             may_have_new_rank = self.original != released && layers.wanted.len() > 1;
-            self.adopt(&layers, config);
+            self.adopt(&layers);
         }
         if !inherited.is_empty() {
             // A patch replaces one predecessor, and is then the equal of the other adopters.
@@ -212,20 +204,14 @@ impl Ownership<'_> {
 
     /// Takes values that were left behind out of the original, for their own patch or for an heir.
     /// Returns those that go to an heir.
-    fn reclaim(
-        &mut self,
-        left: Vec<Layer>,
-        layers: &Layers,
-        has_heir: bool,
-        config: &Config,
-    ) -> Vec<Layer> {
+    fn reclaim(&mut self, left: Vec<Layer>, layers: &Layers, has_heir: bool) -> Vec<Layer> {
         let (slot, mut inherited) = (self.slot, Vec::new());
         for layer in left {
             let (adopts, names) = (
                 slot.store.adopts(&layer.patch),
                 names_entry(slot, &layer.patch),
             );
-            let rest = without(slot, &self.original, std::slice::from_ref(&layer), config);
+            let rest = without(slot, &self.original, std::slice::from_ref(&layer));
             let is_overridden = || {
                 slot.apply(&rest, &layers.recorded) == slot.apply(&self.original, &layers.recorded)
             };
@@ -242,7 +228,7 @@ impl Ownership<'_> {
     }
 
     /// Removes from `original` what patches with `spec.adopt` also set.
-    fn adopt(&mut self, layers: &Layers, config: &Config) {
+    fn adopt(&mut self, layers: &Layers) {
         let (slot, unadopted) = (self.slot, self.original.clone());
         for layer in &layers.wanted {
             let patch = slot.store.patch(&layer.patch);
@@ -261,17 +247,16 @@ impl Ownership<'_> {
                 add(&mut self.adopted_by, &layer.patch);
             }
             // The patches of one import arrive one by one, but each finds its own values on the machine.
-            if is_new && without(slot, &unadopted, std::slice::from_ref(layer), config) != unadopted
-            {
+            if is_new && without(slot, &unadopted, std::slice::from_ref(layer)) != unadopted {
                 self.successors.retain(|name| *name != layer.patch);
             }
             self.original = rest;
         }
-        self.add_defaults(&layers.wanted, config);
+        self.add_defaults(&layers.wanted);
     }
 
     /// Puts Talos' defaults below the adopted values. Deleting a default that is absent adopts its absence.
-    fn add_defaults(&mut self, layers: &[Layer], config: &Config) {
+    fn add_defaults(&mut self, layers: &[Layer]) {
         let slot = self.slot;
         for layer in layers {
             let is_adopted = self.adopted_by.contains(&layer.patch)
@@ -279,7 +264,7 @@ impl Ownership<'_> {
                     && slot.store.adopts(&layer.patch)
                     && slot.apply(&self.original, [layer]).as_ref() == Ok(&self.original));
             if is_adopted {
-                let filled = slot.refill(&self.original, default(slot, config).as_ref(), [layer]);
+                let filled = slot.refill(&self.original, default(slot).as_ref(), [layer]);
                 if filled != self.original {
                     add(&mut self.adopted_by, &layer.patch);
                 }

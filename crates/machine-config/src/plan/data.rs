@@ -12,6 +12,7 @@ use super::{Context, Steps};
 use crate::config::Config;
 use crate::data::{self, Data, Volume, document_of, keys, kubelet_source, volume_at};
 use crate::network::Check;
+use crate::record::slot::Store;
 use crate::risk::table::VOLUME_ENCRYPTION;
 use crate::{Entry, is_of, on_record, risk};
 
@@ -61,11 +62,8 @@ pub(super) fn check_encrypts(
 }
 
 /// The entries to hold. A change passes if another one makes up for it, as in a move to another form.
-pub(super) fn holds<'e>(
-    context: &Context<'_>,
-    config: &Config,
-    steps: &Steps<'e>,
-) -> Vec<(&'e Entry, Held)> {
+pub(super) fn holds<'e>(store: &Store<'_>, steps: &Steps<'e>) -> Vec<(&'e Entry, Held)> {
+    let (context, config) = (store.context, store.config);
     let Some(data) = context.data else {
         return Vec::new();
     };
@@ -94,11 +92,8 @@ pub(super) fn holds<'e>(
 }
 
 /// The staged entries with which the next boot could not open a volume. They must be taken back.
-pub(super) fn unbootable<'e>(
-    context: &Context<'_>,
-    config: &Config,
-    steps: &Steps<'e>,
-) -> Vec<(&'e Entry, Held)> {
+pub(super) fn unbootable<'e>(store: &Store<'_>, steps: &Steps<'e>) -> Vec<(&'e Entry, Held)> {
+    let (context, config) = (store.context, store.config);
     let staged = steps.iter().filter(|(_, step)| {
         let mut record = step.record.iter();
         step.change.is_none() && record.any(|kept| kept.previous.is_some())

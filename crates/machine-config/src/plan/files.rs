@@ -22,8 +22,8 @@ const REPLACES_OIDC: &str = "authentication-config";
 /// The entries whose changes wait: those that start to use a missing file, and their companions.
 pub(super) fn waiting(planner: &Planner<'_>) -> BTreeSet<Entry> {
     let (files, store) = (Entry::new(FILES, ""), planner.store);
-    let mut patches = store.patches.iter().flat_map(|said| &said.entries);
-    if !planner.wanted.contains_key(&files) && !patches.any(|all| all.contains_key(&files)) {
+    if !planner.wanted.contains_key(&files) && !store.entries().any(|all| all.contains_key(&files))
+    {
         return BTreeSet::new();
     }
     // The planner's own values lack whatever waits for a canary, or has failed on one.
@@ -33,17 +33,11 @@ pub(super) fn waiting(planner: &Planner<'_>) -> BTreeSet<Entry> {
         return BTreeSet::new();
     }
     let values = planner.boot.map_or(planner.wanted, |_| &requested);
-    let planner = &Planner::new(
-        store,
-        planner.config,
-        planner.recorded,
-        values,
-        planner.boot,
-    );
+    let planner = &Planner::new(store, planner.recorded, values, planner.boot);
     let mut changing: BTreeSet<_> = values.keys().chain(planner.recorded.keys()).collect();
     changing.retain(|entry| {
         risk(&entry.map, &entry.key, None).class == Class::Service
-            && patched(planner, entry, values) != store.slot(entry, None).read(planner.config)
+            && patched(planner, entry, values) != store.slot(entry, None).actual()
     });
     let mut found: Vec<_> = changing
         .extract_if(.., |entry| uses_any(planner, entry, &missing))
@@ -63,7 +57,7 @@ pub(super) fn is_being_replaced(planner: &Planner<'_>, entry: &Entry) -> bool {
     let replacement = Entry::new(&entry.map, REPLACES_OIDC);
     entry.key.starts_with("oidc-")
         && planner.wanted.contains_key(&replacement)
-        && planner.config.get(&replacement).is_none()
+        && planner.store.config.get(&replacement).is_none()
 }
 
 /// The patch value that describes what the machine runs after the failed trial `old`, if any.
@@ -75,7 +69,7 @@ pub(super) fn before_trial(
     old: &ConfigurationEntry,
 ) -> Result<Option<(String, String)>, KeyError> {
     let slot = planner.store.slot(entry, Some(old));
-    let own = Ownership::resolve(slot, Some(old), planner.wanted.get(entry), planner.config)?;
+    let own = Ownership::resolve(slot, Some(old), planner.wanted.get(entry))?;
     let previous = slot.previous(&own.original, &own.actual, None, &old.patch)?;
     Ok(previous.value.map(|value| (value, previous.patch)))
 }
@@ -89,10 +83,10 @@ fn missing_files(planner: &Planner<'_>, requested: &Wanted) -> BTreeSet<PathBuf>
         // A joining machine boots with its first configuration.
         _ if planner.boot.is_none() => patched(planner, &entry, planner.wanted),
         Some((old, previous)) => slot
-            .original(old, &slot.read(planner.config))
+            .original(old, &slot.actual())
             .and_then(|original| slot.merged(&original, previous.value.as_deref()))
             .unwrap_or_else(|_| slot.content(None)),
-        None => slot.read(planner.config),
+        None => slot.actual(),
     };
     // Other machines already run a joining machine's values with the file's earlier content.
     let is_written = |file: &Value| {
@@ -112,7 +106,7 @@ fn uses_any(planner: &Planner<'_>, entry: &Entry, files: &BTreeSet<PathBuf>) -> 
     if !planner.wanted.contains_key(entry) {
         return false;
     }
-    let actual = planner.config.get(entry);
+    let actual = planner.store.config.get(entry);
     let target = patched(planner, entry, planner.wanted);
     let added = &absolute_paths(target.get()) - &absolute_paths(actual.as_ref());
     if added.is_empty() {
@@ -180,8 +174,8 @@ fn mounts(planner: &Planner<'_>, component: &str) -> Vec<(PathBuf, PathBuf)> {
 fn patched(planner: &Planner<'_>, entry: &Entry, values: &Wanted) -> Content {
     let old = planner.recorded.get(entry).copied();
     let slot = planner.store.slot(entry, old);
-    Ownership::resolve(slot, old, values.get(entry), planner.config)
-        .map_or_else(|_| slot.read(planner.config), |own| own.target)
+    Ownership::resolve(slot, old, values.get(entry))
+        .map_or_else(|_| slot.actual(), |own| own.target)
 }
 
 fn items(list: &Content) -> impl Iterator<Item = &Value> {

@@ -213,7 +213,7 @@ pub(super) fn check(
             return Err(Held::WorkerLabel);
         }
     }
-    data::check_encrypts(context, planner.config, entry, own.target.get())?;
+    data::check_encrypts(context, planner.store.config, entry, own.target.get())?;
     node::check_taints(planner, own)?;
     node::check_earlier_hold(planner, entry)?;
     let layers = planner
@@ -280,13 +280,7 @@ fn deleted_in_other_form(planner: &Planner<'_>, own: &Ownership<'_>) -> Option<&
             .filter(|_| removes_values(planner, own));
     };
     let document = component.entry(Form::Document);
-    let had_document = planner
-        .recorded
-        .get(&document)
-        .map_or(planner.config.find(component.kind, "").is_some(), |old| {
-            old.before.is_some()
-        });
-    let (form, name) = if had_document {
+    let (form, name) = if planner.store.had_document(planner.recorded, &document) {
         (Form::Field, component.section)
     } else {
         (Form::Document, component.kind)
@@ -315,7 +309,7 @@ fn deleted_with_missing_document(planner: &Planner<'_>, entry: &Entry) -> Option
     let is_deleted = codec::layers(&planner.wanted.get(&document)?.0, "")
         .iter()
         .any(|layer| layer.value == ABSENT);
-    let existed = planner.config.find(kind, "").is_some()
+    let existed = planner.store.config.find(kind, "").is_some()
         || planner
             .recorded
             .get(&document)

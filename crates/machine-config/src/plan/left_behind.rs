@@ -7,7 +7,6 @@ use ichor_api::config_record::LeftBehind;
 
 use super::adoption::without;
 use super::ownership::Ownership;
-use crate::config::Config;
 use crate::record::codec::{self, KeyError, Layer};
 use crate::record::slot::{Content, Slot, Store};
 use crate::record::{Record, owned_value};
@@ -39,15 +38,14 @@ pub(super) fn item(
     layer: &Layer,
     original: &Content,
     value: Option<&str>,
-    config: &Config,
 ) -> Option<LeftBehind> {
-    let rest = without(slot, original, std::slice::from_ref(layer), config);
+    let rest = without(slot, original, std::slice::from_ref(layer));
     (rest != *original).then(|| {
         let (mut left, Entry { map, key }) = (LeftBehind::default(), layer.entry(slot.entry));
         (left.map, left.key) = (map, key);
         left.value.clone_from(&layer.value);
         left.patch.clone_from(&layer.patch);
-        let (new, actual) = (slot.merged(&rest, value), slot.read(config));
+        let (new, actual) = (slot.merged(&rest, value), slot.actual());
         // A list also keeps the order that the patch gave it.
         let is_reordered = new
             .as_ref()
@@ -58,21 +56,16 @@ pub(super) fn item(
 }
 
 /// The items for the values that `own` releases.
-pub(super) fn released(
-    own: &Ownership<'_>,
-    value: Option<&str>,
-    config: &Config,
-) -> Vec<LeftBehind> {
+pub(super) fn released(own: &Ownership<'_>, value: Option<&str>) -> Vec<LeftBehind> {
     let layers = own.released.iter();
     layers
-        .filter_map(|layer| item(own.slot, layer, &own.original, value, config))
+        .filter_map(|layer| item(own.slot, layer, &own.original, value))
         .collect()
 }
 
 /// The new list: the `released` items, and the stored ones that the machine still has.
 pub(super) fn update(
     store: &Store<'_>,
-    config: &Config,
     record: &Record<'_>,
     mut released: Vec<LeftBehind>,
 ) -> Vec<LeftBehind> {
@@ -89,15 +82,9 @@ pub(super) fn update(
         };
         let check = || -> Result<_, KeyError> {
             codec::open(&left.value, store.context.seal)?;
-            let actual = slot.read(config);
+            let actual = slot.actual();
             let original = old.map_or(Ok(actual.clone()), |old| slot.original(old, &actual))?;
-            Ok(item(
-                slot,
-                &layer,
-                &original,
-                old.and_then(owned_value),
-                config,
-            ))
+            Ok(item(slot, &layer, &original, old.and_then(owned_value)))
         };
         released.extend(check().unwrap_or_else(|error| {
             let is_managed = old.is_some_and(|old| store.adopts(&old.patch));

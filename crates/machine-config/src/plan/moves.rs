@@ -1,11 +1,11 @@
 //! Holds the moves to a setting's other form that would lose a value.
 
+use super::Steps;
 use super::holds::Held;
 use super::network::changed;
 use super::step::Step;
-use super::{Context, Steps};
-use crate::config::Config;
 use crate::record::codec;
+use crate::record::slot::Store;
 use crate::{Entry, ParsedPatch, forms};
 
 /// Whether `step` gives the machine a new value from `patch`.
@@ -19,11 +19,8 @@ fn is_from(step: &Step, patch: &ParsedPatch) -> bool {
 }
 
 /// The entries to hold. Talos accepts the changes of a move only together.
-pub(super) fn holds<'e>(
-    context: &Context<'_>,
-    config: &Config,
-    steps: &Steps<'e>,
-) -> Vec<(&'e Entry, Held)> {
+pub(super) fn holds<'e>(store: &Store<'_>, steps: &Steps<'e>) -> Vec<(&'e Entry, Held)> {
+    let (context, config) = (store.context, store.config);
     let mut documents = steps.iter().filter(|(entry, _)| entry.is_document());
     if !documents.any(|(_, step)| step.change.is_some()) {
         return Vec::new();

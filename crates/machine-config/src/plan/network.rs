@@ -11,6 +11,7 @@ use crate::config::Config;
 use crate::forms::carry_images;
 use crate::network::firewall::{self, Closure, Firewall};
 use crate::network::{Check, Host, identity, mtu};
+use crate::record::slot::Store;
 
 /// `config` with the `value` of each step that changes its entry.
 fn with(config: &Config, steps: &Steps<'_>, value: fn(&Step) -> Option<Value>) -> Config {
@@ -31,11 +32,8 @@ pub(super) fn changed(config: &Config, steps: &Steps<'_>) -> Config {
 }
 
 /// The entries that would give the machine an address or a host name of another machine.
-pub(super) fn identity_holds<'e>(
-    context: &Context<'_>,
-    config: &Config,
-    steps: &Steps<'e>,
-) -> Vec<(&'e Entry, Held)> {
+pub(super) fn identity_holds<'e>(store: &Store<'_>, steps: &Steps<'e>) -> Vec<(&'e Entry, Held)> {
+    let (context, config) = (store.context, store.config);
     let changing = steps
         .iter()
         .filter(|(_, step)| step.change.is_some() && !step.is_return);
@@ -74,11 +72,8 @@ pub(super) fn closures(context: &Context<'_>, config: &Config, steps: &Steps<'_>
 }
 
 /// The entries to hold. The rules of a firewall, and the links of a machine, are valid only together.
-pub(super) fn holds<'e>(
-    context: &Context<'_>,
-    config: &Config,
-    steps: &Steps<'e>,
-) -> Vec<(&'e Entry, Held)> {
+pub(super) fn holds<'e>(store: &Store<'_>, steps: &Steps<'e>) -> Vec<(&'e Entry, Held)> {
+    let (context, config) = (store.context, store.config);
     let (machine, Some(around)) = (context.machine, context.surroundings) else {
         return Vec::new();
     };

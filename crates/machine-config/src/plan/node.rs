@@ -103,21 +103,13 @@ pub(super) fn label_step(
     if let (Some(old), None) = (old, wanted)
         && adopters.iter().any(|name| store.patch(name).is_none())
     {
-        let (layer, config) = (
-            crate::record::codec::Layer::new(&old.patch, &old.value),
-            planner.config,
-        );
-        step.released.extend(super::left_behind::item(
-            slot,
-            &layer,
-            &slot.read(config),
-            None,
-            config,
-        ));
+        let layer = codec::Layer::new(&old.patch, &old.value);
+        let left = super::left_behind::item(slot, &layer, &slot.actual(), None);
+        step.released.extend(left);
         return Ok(step);
     }
     let target = slot.merged(&slot.content(None), wanted.map(|(value, _)| value.as_str()))?;
-    let actual = slot.read(planner.config);
+    let actual = slot.actual();
     let mut new = match wanted {
         Some((value, patch)) => applied(entry, value, patch),
         None => applied(entry, old.map_or("", |old| &old.value), ""),

@@ -16,11 +16,7 @@ type Changes = [(Entry, Option<Value>)];
 
 /// The position among all patches at which `document` is last created. `None` if it keeps its place.
 fn created_at(store: &Store<'_>, document: &Entry, mut exists: bool) -> Option<usize> {
-    let parts = store
-        .patches
-        .iter()
-        .flat_map(|parsed| &parsed.entries)
-        .flat_map(|entries| &entries.parts);
+    let parts = store.entries().flat_map(|entries| &entries.parts);
     let mut position = None;
     for (index, part) in parts
         .enumerate()
@@ -47,7 +43,8 @@ fn added<'c>(config: &'c Config, changes: &'c Changes) -> impl Iterator<Item = &
 }
 
 /// The order that Talos' own merge gives.
-pub(super) fn on_base(store: &Store<'_>, config: &Config, changes: &Changes) -> Vec<Entry> {
+pub(super) fn on_base(store: &Store<'_>, changes: &Changes) -> Vec<Entry> {
+    let config = store.config;
     let mut order = config.documents();
     order.extend(added(config, changes).cloned());
     order.sort_by_cached_key(|own| {
@@ -59,22 +56,14 @@ pub(super) fn on_base(store: &Store<'_>, config: &Config, changes: &Changes) -> 
 /// Places each new document before those that later patches create. No other document moves.
 pub(super) fn on_running_machine(
     store: &Store<'_>,
-    config: &Config,
     record: &Record<'_>,
     changes: &Changes,
 ) -> Vec<Entry> {
     let is_ordered = |entry: &Entry| ORDERED_KINDS.contains(&entry.map.as_str());
-    let position = |entry: &Entry| {
-        let is_in_base = record
-            .get(entry)
-            .map_or(config.find(&entry.map, &entry.key).is_some(), |old| {
-                old.before.is_some()
-            });
-        created_at(store, entry, is_in_base)
-    };
-    let mut order = config.documents();
+    let position = |entry: &Entry| created_at(store, entry, store.had_document(record, entry));
+    let mut order = store.config.documents();
     order.retain(is_ordered);
-    for new in added(config, changes).filter(|new| is_ordered(new)) {
+    for new in added(store.config, changes).filter(|new| is_ordered(new)) {
         let later = order
             .iter()
             .position(|other| other.map == new.map && position(other) > position(new));

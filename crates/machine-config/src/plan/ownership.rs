@@ -3,14 +3,13 @@
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use serde_json::Value;
 
-use crate::config::{self, Config};
 use crate::defaults::DISK_SELECTOR;
 use crate::forms::{Component, Form, image_in};
 use crate::merge::{self, Rules};
 use crate::record::codec::{self, KeyError, Layer};
 use crate::record::owned_value;
 use crate::record::slot::{Content, Slot};
-use crate::{on_record, risk};
+use crate::{config, on_record, risk};
 
 /// The values of one entry.
 pub(super) struct Ownership<'s> {
@@ -48,9 +47,8 @@ impl<'s> Ownership<'s> {
         slot: Slot<'s>,
         old: Option<&ConfigurationEntry>,
         wanted: Option<&(String, String)>,
-        config: &Config,
     ) -> Result<Self, KeyError> {
-        let actual = slot.read(config);
+        let actual = slot.actual();
         let is_created = is_alternative(slot)
             && old.map_or(actual.value.is_none(), |old| {
                 old.before.is_none() && old.adopted_by.is_empty()
@@ -63,7 +61,7 @@ impl<'s> Ownership<'s> {
         };
         let mut this = Self {
             earlier_rules,
-            image: image(slot, &actual, is_created, config),
+            image: image(slot, &actual, is_created),
             is_created,
             applied: applied.map(|old| old.value.clone()),
             slot,
@@ -82,7 +80,7 @@ impl<'s> Ownership<'s> {
         if let Some(old) = old {
             this.compare(old, value)?;
         }
-        let keeps_order = this.update_adoption(old, wanted, config);
+        let keeps_order = this.update_adoption(old, wanted);
         this.keep_disk_selector();
         // Without its image, a component would fall back to Talos' default version. Only an image
         // that is not verified yet is reverted with its patch.
@@ -303,26 +301,21 @@ fn is_alternative(slot: Slot<'_>) -> bool {
         || Component::of_whole(slot.entry).is_some_and(|(own, _)| {
             let mut recorded = on_record(slot.store.context.machine).iter();
             recorded.any(|old| old.map == own.kind && old.before.is_some())
-                || is_deleted(slot, own, Form::Document)
+                || slot.store.deletes(&own.entry(Form::Document))
         })
 }
 
-fn is_deleted(slot: Slot<'_>, component: Component, form: Form) -> bool {
-    let mut patches = slot.store.patches.iter().flat_map(|said| &said.entries);
-    patches.any(|entries| entries.deletes(&component.entry(form)))
-}
-
-fn image(slot: Slot<'_>, actual: &Content, is_created: bool, config: &Config) -> Option<Value> {
+fn image(slot: Slot<'_>, actual: &Content, is_created: bool) -> Option<Value> {
     let steps = risk::image_steps(slot.entry).filter(|_| !slot.entry.is_container())?;
     let image = match (actual.get(), Component::of_whole(slot.entry)) {
         // Talos reads an empty image as none.
         (Some(actual), _) => config::at(actual, steps).filter(|image| *image != ""),
         (None, Some((own, Form::Document)))
-            if is_created && !is_deleted(slot, own, Form::Field) =>
+            if is_created && !slot.store.deletes(&own.entry(Form::Field)) =>
         {
             None
         }
-        (None, whole) => whole?.0.image(config),
+        (None, whole) => whole?.0.image(slot.store.config),
     };
     image.cloned()
 }

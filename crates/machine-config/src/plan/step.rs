@@ -13,18 +13,17 @@ use super::loaded::read_at_start;
 use super::node::{self, NodeChanges};
 use super::ownership::Ownership;
 use super::{files, left_behind, unknown};
-use crate::config::Config;
 use crate::data::volume_id;
 use crate::network::mtu;
 use crate::record::codec::{self, ABSENT, KeyError};
 use crate::record::slot::{Content, Store};
 use crate::record::{Record, applied, is_secret};
 use crate::risk::{self, Class, Effect};
+use crate::schema::LEGACY;
 use crate::{Entry, Wanted, boot, retries};
 
 pub(super) struct Planner<'p> {
     pub store: &'p Store<'p>,
-    pub config: &'p Config,
     pub recorded: &'p Record<'p>,
     pub wanted: &'p Wanted,
     /// The current boot ID. `None` for a machine that has not joined yet.
@@ -82,14 +81,12 @@ impl Step {
 impl<'p> Planner<'p> {
     pub fn new(
         store: &'p Store<'p>,
-        config: &'p Config,
         recorded: &'p Record<'p>,
         wanted: &'p Wanted,
         boot: Option<&'p str>,
     ) -> Self {
         Self {
             store,
-            config,
             recorded,
             wanted,
             boot,
@@ -129,7 +126,7 @@ impl<'p> Planner<'p> {
         if is_original_lost && wanted.is_none() {
             return Err(Held::Lost);
         }
-        let mut own = Ownership::resolve(slot, old, wanted, self.config)?;
+        let mut own = Ownership::resolve(slot, old, wanted)?;
         let mut new = match wanted {
             Some((value, patch)) => applied(entry, value, patch),
             None => applied(entry, old.map_or("", |old| &old.value), ""),
@@ -140,11 +137,7 @@ impl<'p> Planner<'p> {
         let mut step = Step {
             is_missing: old.is_some_and(|old| old.is_open() || old.state == TakenBack)
                 && !own.has_arrived,
-            released: left_behind::released(
-                &own,
-                wanted.map(|(value, _)| value.as_str()),
-                self.config,
-            ),
+            released: left_behind::released(&own, wanted.map(|(value, _)| value.as_str())),
             node: node::changes(self, &own, old),
             ..Step::default()
         };
@@ -299,7 +292,7 @@ impl<'p> Planner<'p> {
             }
             && old.adopted_by.iter().all(|name| name == patch)
             && codec::overrides(entry, value)
-            && self.config.values(entry).next()?.as_str() == Some(value);
+            && self.store.config.values(entry).next()?.as_str() == Some(value);
         is_unchanged.then(|| ConfigurationEntry {
             state: Applied,
             replaces: Vec::new(),
@@ -357,13 +350,9 @@ impl<'p> Planner<'p> {
                 .cloned()
                 .unwrap_or_default()
         };
-        let listed = items(
-            self.config
-                .get(&Entry::new("machine.kernel.modules", ""))
-                .as_ref(),
-        );
+        let listed = items(self.store.config.field(LEGACY, "machine.kernel.modules"));
         let is_loaded = |name: &str| {
-            self.config.find("KernelModuleConfig", name).is_some()
+            self.store.config.find("KernelModuleConfig", name).is_some()
                 || listed.iter().any(|item| item["name"] == name)
         };
         if entry.is_document() {

@@ -17,7 +17,7 @@ pub(super) fn conclude(
     recorded: &[ConfigurationEntry],
     wanted: &Wanted,
     active: &str,
-    (config, text): (&Config, &str),
+    text: &str,
 ) -> Result<Option<Plan>, PlanError> {
     if active == text || !recorded.iter().any(ConfigurationEntry::is_open) {
         return Ok(None);
@@ -36,7 +36,7 @@ pub(super) fn conclude(
     {
         let entry = Entry::of(own);
         let slot = store.slot(&entry, Some(own));
-        let (runs, boots) = (slot.read(&running), slot.read(config));
+        let (runs, boots) = (slot.shortened(running.get(&entry)), slot.actual());
         if runs != boots && slot.fulfills(own, &runs) {
             plan.arrived &= own.state == EntryState::Tried;
             if !is_still_wanted(wanted, &entry, own) {
@@ -55,7 +55,9 @@ pub(super) fn conclude(
         return Ok(None);
     }
     let mut values = staged(store.context, recorded, active)?;
+    let mut order = Vec::new();
     if plan.trial == Trial::Runs {
+        order = running.documents();
         changes.sort_by_key(|(entry, _)| running.find(&entry.map, &entry.key));
         values.extend(
             changes
@@ -63,12 +65,8 @@ pub(super) fn conclude(
                 .map(|(entry, _)| (entry.clone(), running.get(entry))),
         );
     }
-    let order = if plan.trial == Trial::Runs {
-        running.documents()
-    } else {
-        Vec::new()
-    };
-    plan.text = Some(super::order::arrange(write(config, text, values)?, &order)?);
+    let text = write(store.config, text, values)?;
+    plan.text = Some(super::order::arrange(text, &order)?);
     Ok(Some(plan))
 }
 

@@ -12,7 +12,6 @@ use serde_json::Value;
 use super::codec::{self, KeyError, Layer};
 use super::slot::{Content, Slot, Store};
 use super::{applied, owned_value};
-use crate::config::Config;
 use crate::decode::{Decoder, Document, Mode};
 use crate::entry::moved_into;
 use crate::merge::Rules;
@@ -63,7 +62,6 @@ pub fn had_other_meaning(text: &str) -> bool {
 pub(crate) fn migrate(
     store: &Store<'_>,
     recorded: &[ConfigurationEntry],
-    config: &Config,
 ) -> Vec<ConfigurationEntry> {
     let wanted = wanted(store.context.patches, store.context.machine);
     let mut groups: BTreeMap<Entry, Vec<&ConfigurationEntry>> = BTreeMap::new();
@@ -73,7 +71,7 @@ pub(crate) fn migrate(
     let mut migrated = Vec::new();
     for (entry, group) in groups {
         let (first, slot) = (group[0], store.slot(&entry, group.first().copied()));
-        let actual = slot.read(config);
+        let actual = slot.actual();
         let result = if first.version.is_some() {
             Ok(first.clone())
         } else {

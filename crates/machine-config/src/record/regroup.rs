@@ -12,19 +12,17 @@ use serde_json::{Map, Value, json};
 use super::codec::{self, KeyError};
 use super::slot::{Content, DELETED_PATCH, Slot, Store};
 use super::{applied, is_secret};
-use crate::config::{self, Config};
 use crate::entry::moved_into;
-use crate::{Entry, Wanted, boot};
+use crate::{Entry, Wanted, boot, config};
 
 pub(crate) fn regroup<'r>(
     store: &Store<'_>,
     recorded: &'r [ConfigurationEntry],
     wanted: &Wanted,
-    config: &Config,
 ) -> Result<Cow<'r, [ConfigurationEntry]>, KeyError> {
     let mut record = Cow::Borrowed(recorded);
     for whole in recorded.iter().filter(|whole| !whole.unknown.is_empty()) {
-        let moved = moved_parts(store, whole, recorded, config)?;
+        let moved = moved_parts(store, whole, recorded)?;
         record.to_mut().extend(moved);
     }
     let must_split = |own: &ConfigurationEntry| {
@@ -36,7 +34,7 @@ pub(crate) fn regroup<'r>(
     while let Some(index) = record.iter().position(must_split) {
         let whole = record.to_mut().remove(index);
         let entry = Entry::of(&whole);
-        let values = history(store.slot(&entry, Some(&whole)), &whole, config)?;
+        let values = history(store.slot(&entry, Some(&whole)), &whole)?;
         let keys: BTreeSet<_> = values
             .iter()
             .filter_map(|content| content.get()?.as_object())
@@ -61,17 +59,16 @@ pub(crate) fn regroup<'r>(
             .collect();
         let actual = store
             .slot(entry, None)
-            .read(config)
+            .actual()
             .value
             .unwrap_or_else(|| json!({}));
         let mut values = [actual.clone(), actual.clone(), actual];
         for part in &parts {
             let below = Entry::of(part);
             let steps = &below.steps()[entry.steps().len()..];
-            for (whole, content) in
-                values
-                    .iter_mut()
-                    .zip(history(store.slot(&below, Some(part)), part, config)?)
+            for (whole, content) in values
+                .iter_mut()
+                .zip(history(store.slot(&below, Some(part)), part)?)
             {
                 config::remove(whole, steps);
                 if let Some(value) = content.value {
@@ -91,7 +88,6 @@ fn moved_parts(
     store: &Store<'_>,
     whole: &ConfigurationEntry,
     recorded: &[ConfigurationEntry],
-    config: &Config,
 ) -> Result<Vec<ConfigurationEntry>, KeyError> {
     let document = Entry::of(whole);
     let read = |text: &str| {
@@ -111,7 +107,7 @@ fn moved_parts(
             let fields = fields.iter();
             pending.extend(fields.map(|(k, v)| (entry.child(k), former[k].clone(), v.clone())));
         } else if !(recorded.iter().chain(&parts)).any(|other| Entry::of(other) == entry) {
-            let actual = store.slot(&entry, None).read(config).value;
+            let actual = store.slot(&entry, None).actual().value;
             let former = Some(former).filter(|value| !value.is_null());
             let values = [former, actual.clone(), actual];
             parts.extend(derive(store, &entry, std::slice::from_ref(whole), values)?);
@@ -121,12 +117,8 @@ fn moved_parts(
 }
 
 /// The former, the last working and the current value of an entry.
-fn history(
-    slot: Slot<'_>,
-    own: &ConfigurationEntry,
-    config: &Config,
-) -> Result<[Content; 3], KeyError> {
-    let actual = slot.read(config);
+fn history(slot: Slot<'_>, own: &ConfigurationEntry) -> Result<[Content; 3], KeyError> {
+    let actual = slot.actual();
     let original = if own.state == EntryState::Conflict {
         actual.clone()
     } else {

@@ -7,13 +7,13 @@ use ichor_api::machine::{ConfigurationEntry, PreviousValue};
 use serde_json::Value;
 
 use super::codec::{self, ABSENT, KeyError, Layer, LongStrings};
-use super::{is_secret, owned_value};
+use super::{Record, is_secret, owned_value};
 use crate::config::{self, Config};
 use crate::forms::{Component, image_in};
 use crate::merge::{self, Rules};
 use crate::risk::{self, Sensitivity};
 use crate::schema::Type;
-use crate::{Context, Entry, ParsedPatch, compare};
+use crate::{Context, Entries, Entry, ParsedPatch, compare};
 
 /// Stands in for the owner of a value whose patch is no longer recorded.
 pub(crate) const DELETED_PATCH: &str = "(deleted)";
@@ -45,6 +45,8 @@ impl Content {
 /// What one plan needs in order to read and write recorded values.
 pub(crate) struct Store<'a> {
     pub context: &'a Context<'a>,
+    /// The configuration that the machine boots with.
+    pub config: &'a Config,
     /// The patches that reach the machine, in merge order.
     pub patches: Vec<&'a ParsedPatch>,
     /// Whether the configuration is a base, which may not show the form of a setting yet.
@@ -55,7 +57,11 @@ pub(crate) struct Store<'a> {
 }
 
 impl<'a> Store<'a> {
-    pub fn new(context: &'a Context<'a>, recorded: &[ConfigurationEntry]) -> Self {
+    pub fn new(
+        context: &'a Context<'a>,
+        config: &'a Config,
+        recorded: &[ConfigurationEntry],
+    ) -> Self {
         let patches = crate::wanted::reaching(context.patches, context.machine);
         let mut long = LongStrings::default();
         for entries in patches.iter().flat_map(|said| &said.entries) {
@@ -75,6 +81,7 @@ impl<'a> Store<'a> {
         }
         Self {
             context,
+            config,
             by_name: patches
                 .iter()
                 .rev()
@@ -91,16 +98,35 @@ impl<'a> Store<'a> {
         self.by_name.get(name).copied()
     }
 
+    /// The entries of each usable patch, in merge order.
+    pub fn entries(&self) -> impl Iterator<Item = &Entries> {
+        self.patches.iter().flat_map(|parsed| &parsed.entries)
+    }
+
+    /// Whether a patch deletes all of `entry`.
+    pub fn deletes(&self, entry: &Entry) -> bool {
+        self.entries().any(|entries| entries.deletes(entry))
+    }
+
     /// Whether the patch reaches the machine and has `spec.adopt`.
     pub fn adopts(&self, name: &str) -> bool {
         self.patch(name)
             .is_some_and(|parsed| parsed.patch.spec.adopt)
     }
 
-    /// The values to which adopted ones return on the machine, which has `config`.
-    pub fn defaults(&self, config: &Config) -> &Config {
-        self.defaults
-            .get_or_init(|| crate::defaults::of_running(config, self.context.machine.spec.role))
+    /// Whether the machine had `document` before any patch.
+    pub fn had_document(&self, record: &Record<'_>, document: &Entry) -> bool {
+        let exists = self.config.find(&document.map, &document.key).is_some();
+        record
+            .get(document)
+            .map_or(exists, |old| old.before.is_some())
+    }
+
+    /// The values to which adopted ones return on the machine.
+    pub fn defaults(&self) -> &Config {
+        self.defaults.get_or_init(|| {
+            crate::defaults::of_running(self.config, self.context.machine.spec.role)
+        })
     }
 
     pub fn slot<'s>(&'s self, entry: &'s Entry, recorded: Option<&ConfigurationEntry>) -> Slot<'s> {
@@ -148,8 +174,8 @@ impl Slot<'_> {
         self.content(value)
     }
 
-    pub fn read(&self, config: &Config) -> Content {
-        self.shortened(config.get(self.entry))
+    pub fn actual(&self) -> Content {
+        self.shortened(self.store.config.get(self.entry))
     }
 
     /// Reads a value that [`close`](Self::close) wrote.
