@@ -7,6 +7,8 @@ use crate::compare::{is_zero, same};
 use crate::decode::{Decoder, Document, Mode};
 use crate::entry::{Entry, moved, moved_into};
 use crate::forms::{Component, Form};
+use crate::merge::{self, Rules};
+use crate::record::codec;
 use crate::schema::{self, LEGACY};
 use crate::{unknown, yaml};
 
@@ -160,6 +162,14 @@ impl Config {
             Some(component) => self.set_section(component, value),
             None => self.set_field(entry, value),
         }
+    }
+
+    /// Merges `patch`, one unencrypted layer of a recorded value, into `entry` as Talos does.
+    pub fn merge(&mut self, entry: &Entry, patch: &str) {
+        let decoded = codec::decode(entry, patch);
+        let value = merge::apply(entry.ty(), self.get(entry), &decoded, Rules::Talos);
+        let empty = (entry.is_document() && patch != codec::ABSENT).then(|| json!({}));
+        self.set(entry, value.or(empty));
     }
 
     /// Replaces the settings of a component's section wherever the machine keeps them, except its image.

@@ -8,10 +8,9 @@ use serde_json::Value;
 
 use crate::config::Config;
 use crate::forms::{Component, conflicts_in};
-use crate::merge::{self, Rules};
 use crate::record::codec;
 use crate::schema::{self, LEGACY, Type};
-use crate::{Entry, compare};
+use crate::{Entry, compare, merge};
 
 /// The defaults of a control plane in the form of Talos 1.13.
 pub const FIELDS: &str = include_str!("../defaults/v1.13.yaml");
@@ -154,19 +153,7 @@ pub fn restored(own: &ConfigurationEntry, wanted: Option<&str>) -> Vec<(String, 
     let Some(before) = own.before.as_deref().filter(|_| !own.adopted_by.is_empty()) else {
         return Vec::new();
     };
-    let merged = |value: Option<&str>| {
-        let layers = value.into_iter().flat_map(|value| codec::layers(value, ""));
-        let mut value = Some(codec::decode(&entry, before));
-        for layer in layers {
-            value = merge::apply(
-                entry.ty(),
-                value,
-                &codec::decode(&entry, &layer.value),
-                Rules::Talos,
-            );
-        }
-        value
-    };
+    let merged = |value| codec::merged(&entry, Some(codec::decode(&entry, before)), value);
     let mut found = Vec::new();
     if let (Some(default), Some(new)) = (
         PARSED.iter().find_map(|defaults| defaults.get(&entry)),
@@ -175,7 +162,7 @@ pub fn restored(own: &ConfigurationEntry, wanted: Option<&str>) -> Vec<(String, 
         add_restored(
             entry.ty(),
             "",
-            merged(Some(&own.value)).as_ref(),
+            merged(Some(own.value.as_str())).as_ref(),
             &new,
             &default,
             &mut found,

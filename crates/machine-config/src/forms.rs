@@ -8,7 +8,7 @@ pub(crate) mod table;
 use std::fmt;
 use std::net::IpAddr;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 pub use self::components::Component;
 pub(crate) use self::components::{Form, Placed, carry_images, order_deletions};
@@ -17,8 +17,7 @@ pub use self::moves::{Loss, predicted_loss};
 use crate::compare::is_zero;
 use crate::config::{self, Config};
 use crate::entry::{Entry, is_within};
-use crate::merge::{self, Rules};
-use crate::record::codec::{self, ABSENT};
+use crate::record::codec;
 use crate::schema::{LEGACY, is_hidden};
 use crate::{Wanted, risk};
 
@@ -152,12 +151,9 @@ pub fn predict(wanted: &Wanted, talos_version: Option<&str>) -> Prediction {
             let named = risk::named_paths(entry.ty(), &entry.path(), &patch);
             deleted.extend(named.into_iter().filter(|(_, deletes)| *deletes));
             // Moved settings are written in the machine's form.
-            if codec::is_sealed(&layer.value) || entry.is_moved() {
-                continue;
+            if !codec::is_sealed(&layer.value) && !entry.is_moved() {
+                config.merge(&entry, &layer.value);
             }
-            let value = merge::apply(entry.ty(), config.get(&entry), &patch, Rules::Talos);
-            let empty = (entry.is_document() && layer.value != ABSENT).then(|| json!({}));
-            config.set(&entry, value.or(empty));
         }
     }
     let is_deleted = |path: &str| deleted.iter().any(|(above, _)| is_within(path, above));

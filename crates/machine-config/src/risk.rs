@@ -106,7 +106,7 @@ pub fn risk_of_replacing(
 ) -> Risk {
     let entry = Entry::of(own);
     let values = |text: Option<&str>| -> Vec<Value> {
-        let layers = text.into_iter().flat_map(|text| codec::layers(text, ""));
+        let layers = codec::layers_of(text).into_iter();
         let readable = layers.filter(|layer| !codec::is_sealed(&layer.value));
         readable
             .map(|layer| codec::decode(&entry, &layer.value))

@@ -10,7 +10,6 @@ use serde_json::json;
 
 use crate::config::Config;
 use crate::forms::{Placed, order_deletions};
-use crate::merge::{self, Rules};
 use crate::network::registries;
 use crate::patch_text::PatchError;
 use crate::record::codec::{self, Layer};
@@ -164,13 +163,9 @@ pub(crate) fn patched<'p>(
     let applies = |entry: &Entry| select(&entry.map) && entry.applies_to(machine.spec.role);
     for entries in patches.flat_map(|parsed| &parsed.entries) {
         for part in entries.parts.iter().filter(|part| applies(&part.entry)) {
-            let (entry, Ok(text)) = (&part.entry, codec::open(&part.value, seal)) else {
-                continue;
-            };
-            let patch = codec::decode(entry, &text);
-            let value = merge::apply(entry.ty(), config.get(entry), &patch, Rules::Talos);
-            let empty = (entry.is_document() && text != codec::ABSENT).then(|| json!({}));
-            config.set(entry, value.or(empty));
+            if let Ok(text) = codec::open(&part.value, seal) {
+                config.merge(&part.entry, &text);
+            }
         }
         for document in entries.implied.iter().filter(|entry| applies(entry)) {
             if entries.replaces_fields_by(document, machine.spec.role) {
@@ -396,7 +391,7 @@ pub(crate) fn adds_layer_of(
     failed: Option<&str>,
 ) -> bool {
     let parts = |value: Option<&str>| -> Vec<_> {
-        let layers = value.into_iter().flat_map(|value| codec::layers(value, ""));
+        let layers = codec::layers_of(value).into_iter();
         layers.map(|layer| (layer.at, layer.value)).collect()
     };
     let present = parts(

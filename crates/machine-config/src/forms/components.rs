@@ -92,12 +92,9 @@ impl Component {
     }
 
     pub(crate) fn is_deleted_by(self, form: Form, wanted: &Wanted) -> bool {
-        let layers = wanted
-            .get(&self.entry(form))
-            .map(|(value, _)| codec::layers(value, ""));
+        let layers = codec::wanted_layers(wanted.get(&self.entry(form)));
         layers
             .iter()
-            .flatten()
             .any(|layer| layer.at.is_none() && layer.value == ABSENT)
     }
 }

@@ -86,9 +86,7 @@ impl Ownership<'_> {
         let recorded = old.and_then(|old| Some(codec::layers(owned_value(old)?, &old.patch)));
         let layers = Layers {
             recorded: recorded.unwrap_or_default(),
-            wanted: wanted
-                .map(|(value, patch)| codec::layers(value, patch))
-                .unwrap_or_default(),
+            wanted: codec::wanted_layers(wanted),
         };
         let left = left_behind::layers(self.slot);
         // The last working value of a staged change is relative to the original.

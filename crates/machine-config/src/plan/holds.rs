@@ -216,11 +216,7 @@ pub(super) fn check(
     data::check_encrypts(context, planner.store.config, entry, own.target.get())?;
     node::check_taints(planner, own)?;
     node::check_earlier_hold(planner, entry)?;
-    let layers = planner
-        .wanted
-        .get(entry)
-        .map(|(value, patch)| codec::layers(value, patch))
-        .unwrap_or_default();
+    let layers = codec::wanted_layers(planner.wanted.get(entry));
     let allows = |name: &str, guard: &str| {
         planner
             .store

@@ -14,7 +14,6 @@ use serde_json::Value;
 use super::holds::Held;
 use super::ownership::Ownership;
 use super::step::{Batch, Planner, Step};
-use crate::merge::{self, Rules};
 use crate::record::applied;
 use crate::record::codec::{self, ABSENT};
 use crate::record::slot::Store;
@@ -205,13 +204,7 @@ pub fn expected_hold(machine: &TalosMachine, entry: &Entry, value: &str) -> Opti
     if sets_label_again {
         return Some(Held::WorkerLabel.message(entry));
     }
-    let taints_in = |value: &str| {
-        let merged = codec::layers(value, "").iter().fold(None, |base, layer| {
-            let patch = codec::decode(entry, &layer.value);
-            merge::apply(entry.ty(), base, &patch, Rules::Talos)
-        });
-        taints(entry, merged.as_ref())
-    };
+    let taints_in = |value: &str| taints(entry, codec::merged(entry, None, Some(value)).as_ref());
     let recorded = on_record(machine).iter().filter(|own| is_of(own, entry));
     let known = recorded.flat_map(|own| own.before.iter().chain([&own.value]));
     let known = known.flat_map(|value| taints_in(value)).collect();

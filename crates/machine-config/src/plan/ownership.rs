@@ -151,9 +151,7 @@ impl<'s> Ownership<'s> {
             return merged;
         };
         let needs_image = || {
-            let layers = value
-                .map(|value| codec::layers(value, ""))
-                .unwrap_or_default();
+            let layers = codec::layers_of(value);
             let deletes_image = |layer: &Layer| {
                 merge::is_deletion(&codec::decode(self.slot.entry, &layer.value)["image"])
             };

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::entry::Entry;
-use crate::merge::deletion;
+use crate::merge::{self, Rules, deletion};
 use crate::risk::{self, Sensitivity};
 use crate::schema::Shape;
 
@@ -80,6 +80,23 @@ pub(crate) fn layers(value: &str, patch: &str) -> Vec<Layer> {
         .and_then(|rest| rest.strip_suffix('}'));
     list.and_then(|list| serde_json::from_str(list).ok())
         .unwrap_or_else(|| vec![Layer::new(patch, value)])
+}
+
+/// The layers of a recorded value, if there is one. A single layer does not name its patch.
+pub(crate) fn layers_of(value: Option<&str>) -> Vec<Layer> {
+    value.map_or_else(Vec::new, |value| layers(value, ""))
+}
+
+/// The layers of an item of [`Wanted`](crate::Wanted), if there is one.
+pub(crate) fn wanted_layers(wanted: Option<&(String, String)>) -> Vec<Layer> {
+    wanted.map_or_else(Vec::new, |(value, patch)| layers(value, patch))
+}
+
+/// `base` after Talos has merged each layer of the unencrypted `value` into it.
+pub(crate) fn merged(entry: &Entry, base: Option<Value>, value: Option<&str>) -> Option<Value> {
+    layers_of(value).iter().fold(base, |base, layer| {
+        merge::apply(entry.ty(), base, &decode(entry, &layer.value), Rules::Talos)
+    })
 }
 
 /// The recorded value for `layers`, and the last patch.

@@ -310,12 +310,7 @@ impl Slot<'_> {
 
     /// The machine's value if patches set `value`, or nothing, on top of `original`.
     pub fn merged(&self, original: &Content, value: Option<&str>) -> Result<Content, KeyError> {
-        self.apply(
-            original,
-            &value
-                .map(|value| codec::layers(value, ""))
-                .unwrap_or_default(),
-        )
+        self.apply(original, &codec::layers_of(value))
     }
 
     /// The former value of `own`. If its key is lost, this is `actual` without the recorded value.
