@@ -73,13 +73,16 @@ pub fn in_flight(recorded: &[ConfigurationEntry]) -> Vec<BootChange> {
                 .as_ref()
                 .is_some_and(|previous| previous.value.as_deref() != owned_value(own))
     });
-    changing
-        .map(|own| BootChange {
-            map: own.map.clone(),
-            key: own.key.clone(),
-            value: owned_value(own).map(str::to_owned),
-        })
-        .collect()
+    changing.map(change_of).collect()
+}
+
+/// The change that sets the recorded value of `entry`, or removes it.
+fn change_of(entry: &ConfigurationEntry) -> BootChange {
+    BootChange {
+        map: entry.map.clone(),
+        key: entry.key.clone(),
+        value: owned_value(entry).map(str::to_owned),
+    }
 }
 
 /// The record after the machine has started `boot` with the configuration `text`, if that differs

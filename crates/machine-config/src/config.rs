@@ -39,10 +39,7 @@ impl Config {
 
     /// The kind and name of each document.
     pub fn documents(&self) -> Vec<Entry> {
-        self.0
-            .iter()
-            .map(|own| Entry::new(&own.kind, &own.name))
-            .collect()
+        self.iter().map(|(document, _)| document).collect()
     }
 
     /// A document as it is written, with the moved settings in it.
@@ -210,16 +207,7 @@ impl Config {
         for (_, setting) in &moved {
             self.set(setting, None);
         }
-        match (self.find(&entry.map, &entry.key), content) {
-            (Some(index), Some(content)) => self.0[index].content = content,
-            (Some(index), None) => drop(self.0.remove(index)),
-            (None, Some(content)) => self.0.push(Document {
-                kind: entry.map.clone(),
-                name: entry.key.clone(),
-                content,
-            }),
-            (None, None) => {}
-        }
+        self.put(entry, "", content);
         for (value, setting) in moved {
             self.set(&setting, Some(value));
         }
@@ -317,6 +305,15 @@ pub(crate) fn without_empty(entry: &Entry, value: Value) -> Option<Value> {
 
 pub(crate) fn at<'v>(root: &'v Value, steps: &[&str]) -> Option<&'v Value> {
     steps.iter().try_fold(root, |value, step| value.get(step))
+}
+
+/// The strings, numbers and booleans in `value`.
+pub(crate) fn leaves(value: &Value) -> Vec<&Value> {
+    match value {
+        Value::Array(list) => list.iter().flat_map(leaves).collect(),
+        Value::Object(fields) => fields.values().flat_map(leaves).collect(),
+        scalar => vec![scalar],
+    }
 }
 
 /// Sets the value at `steps`, unless something other than a mapping is in the way.

@@ -15,7 +15,7 @@ pub(crate) use self::components::{Form, Placed, carry_images, order_deletions};
 pub(crate) use self::moves::loss;
 pub use self::moves::{Loss, predicted_loss};
 use crate::compare::is_zero;
-use crate::config::{self, Config};
+use crate::config::Config;
 use crate::entry::{Entry, is_within};
 use crate::record::codec;
 use crate::schema::{LEGACY, is_hidden};
@@ -108,9 +108,7 @@ impl table::Rule {
     fn fields_in<'c>(&'c self, config: &'c Config) -> impl Iterator<Item = &'static str> + 'c {
         self.fields().filter(move |field| {
             let entry = Entry::new(*field, "");
-            let root = config.content(LEGACY, "");
-            let value = root.and_then(|root| config::at(root, &entry.steps()));
-            value.is_some_and(|value| {
+            config.field(LEGACY, field).is_some_and(|value| {
                 self.present.split(' ').any(|known| known == *field) || has_effect(&entry, value)
             })
         })

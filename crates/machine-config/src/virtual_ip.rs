@@ -91,14 +91,8 @@ pub fn restore(configuration: &str, link: &str) -> Option<String> {
 
 fn interfaces(documents: &[Value]) -> Option<(usize, Vec<Value>)> {
     documents.iter().enumerate().find_map(|(at, document)| {
-        Some((
-            at,
-            INTERFACES
-                .iter()
-                .fold(document, |value, key| &value[*key])
-                .as_array()?
-                .clone(),
-        ))
+        let devices = crate::config::at(document, &INTERFACES)?.as_array()?;
+        Some((at, devices.clone()))
     })
 }
 

@@ -11,7 +11,7 @@ use ichor_rollout::{Machine, workloads};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::canary::is_correction;
-use super::{is_superseded, last_working};
+use super::{change_of, is_superseded, last_working};
 use crate::network::registries::can_explain;
 use crate::record::owned_value;
 use crate::{on_record, title};
@@ -52,13 +52,9 @@ pub fn staged_damage<'m>(
     others: &[&'m TalosMachine],
     now: Option<&Time>,
 ) -> Option<StagedDamage<'m>> {
-    let changes = staged(machine).map(|entry| BootChange {
-        map: entry.map.clone(),
-        key: entry.key.clone(),
-        value: owned_value(entry).map(str::to_owned),
-    });
+    let changes: Vec<_> = staged(machine).map(change_of).collect();
     let pending = || damage_of(machine.pending_boot_changes(), machine, others, now);
-    let damage = damage_of(&changes.collect::<Vec<_>>(), machine, others, now);
+    let damage = damage_of(&changes, machine, others, now);
     damage
         .map(|damage| StagedDamage {
             is_staged: true,

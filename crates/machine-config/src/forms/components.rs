@@ -73,13 +73,7 @@ impl Component {
 
     /// The image that the component has, in either form.
     pub(crate) fn image(self, config: &Config) -> Option<&Value> {
-        let section = self.entry(Form::Field);
-        let in_section = || {
-            image_in(crate::config::at(
-                config.content(LEGACY, "")?,
-                &section.steps(),
-            )?)
-        };
+        let in_section = || image_in(config.field(LEGACY, self.section)?);
         config
             .content(self.kind, "")
             .and_then(image_in)

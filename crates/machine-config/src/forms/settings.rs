@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-use crate::config::Config;
+use crate::config::{Config, leaves};
 use crate::entry::is_within;
 use crate::network::items;
 use crate::risk::{covers, table::IMAGES};
@@ -151,19 +151,11 @@ pub(super) struct Settings {
     values: Vec<(String, Value)>,
 }
 
-/// The strings, numbers and booleans in `value`. The two forms often wrap them differently.
-fn leaves(value: &Value) -> Vec<&Value> {
-    match value {
-        Value::Array(list) => list.iter().flat_map(leaves).collect(),
-        Value::Object(fields) => fields.values().flat_map(leaves).collect(),
-        scalar => vec![scalar],
-    }
-}
-
 impl Settings {
     /// The settings that `new` lacks, and the lists of which `new` lacks an item. Another value is no loss.
     pub fn lost_in<'s>(&'s self, new: &'s Self) -> BTreeSet<&'s String> {
         let lists = self.values.iter().filter(|(_, value)| value.is_array());
+        // The two forms often wrap the same scalars differently.
         let shortened = lists.filter(|(path, list)| {
             let kept = new.values.iter().filter(|(other, _)| other == path);
             let kept: Vec<_> = kept.flat_map(|(_, value)| leaves(value)).collect();

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::ownership::Ownership;
 use super::step::Planner;
+use crate::config::leaves;
 use crate::entry::MOVED;
 use crate::record::codec::{self, KeyError};
 use crate::record::slot::Content;
@@ -188,14 +189,10 @@ fn path(item: &Value, field: &str) -> Option<PathBuf> {
 
 /// The absolute paths in `value`, including those of arguments such as `--config=/var/a`.
 fn absolute_paths(value: Option<&Value>) -> BTreeSet<&Path> {
-    match value {
-        Some(Value::String(text)) => text
-            .split('=')
-            .filter(|part| part.starts_with('/'))
-            .map(Path::new)
-            .collect(),
-        Some(Value::Array(items)) => items.iter().map(Some).flat_map(absolute_paths).collect(),
-        Some(Value::Object(map)) => map.values().map(Some).flat_map(absolute_paths).collect(),
-        _ => BTreeSet::new(),
-    }
+    let texts = value.into_iter().flat_map(leaves).filter_map(Value::as_str);
+    let parts = texts.flat_map(|text| text.split('='));
+    parts
+        .filter(|part| part.starts_with('/'))
+        .map(Path::new)
+        .collect()
 }
