@@ -147,8 +147,10 @@ pub fn check(text: &str) -> Result<Vec<(u64, Value)>, PatchError> {
     if said.is_empty() {
         return Err(PatchError::Empty);
     }
-    for (line, document) in &said {
-        strategic(*line, document)?;
+    for &(line, ref document) in &said {
+        if let Some(problem) = problem(document) {
+            return Err(PatchError::Document { line, problem });
+        }
     }
     Ok(said)
 }
@@ -163,62 +165,49 @@ fn first_line(text: &str) -> String {
     excerpt(&line.replace(", set DuplicateKeyPolicy in Options if acceptable", ""))
 }
 
-/// Validates one document of a strategic merge patch.
-fn strategic(line: u64, document: &Value) -> Result<(), PatchError> {
-    let wrong = |problem: String| Err(PatchError::Document { line, problem });
+/// What is wrong with one document of a strategic merge patch.
+fn problem(document: &Value) -> Option<String> {
     let Value::Object(document) = document else {
         let why = "the document must be a mapping; RFC 6902 patches are not supported. Example: machine: {sysctls: {vm.swappiness: \"10\"}}";
-        return wrong(why.to_owned());
+        return Some(why.to_owned());
     };
-    let named = |key: &str| match document.get(key) {
-        None => Ok(false),
-        Some(Value::String(text)) if !text.is_empty() => Ok(true),
-        Some(_) => Err(PatchError::Document {
-            line,
-            problem: format!("{key} must be a non-empty string"),
-        }),
-    };
-    match (named("apiVersion")?, named("kind")?) {
-        (true, true) => Ok(()),
-        (true, false) => wrong("the document has an apiVersion but no kind".to_owned()),
-        (false, true) => wrong("the document has a kind but no apiVersion".to_owned()),
-        (false, false) => machine_config(line, document),
+    let header = ["apiVersion", "kind"];
+    for key in header {
+        if document
+            .get(key)
+            .is_some_and(|value| value.as_str().is_none_or(str::is_empty))
+        {
+            return Some(format!("{key} must be a non-empty string"));
+        }
+    }
+    match header.map(|key| document.contains_key(key)) {
+        [true, true] => None,
+        [true, false] => Some("the document has an apiVersion but no kind".to_owned()),
+        [false, true] => Some("the document has a kind but no apiVersion".to_owned()),
+        [false, false] => machine_config_problem(document),
     }
 }
 
-/// Validates a document without a kind, which is the Talos v1alpha1 configuration.
-fn machine_config(line: u64, document: &Map<String, Value>) -> Result<(), PatchError> {
+/// What is wrong with a document without a kind, which is the Talos v1alpha1 configuration.
+fn machine_config_problem(document: &Map<String, Value>) -> Option<String> {
     if let Some(strange) = document
         .keys()
         .find(|key| !SECTIONS.contains(&key.as_str()))
     {
-        return Err(PatchError::Document {
-            line,
-            problem: format!(
-                "unknown top-level field \"{}\". Expected one of {}, or apiVersion and kind",
-                excerpt(strange),
-                SECTIONS.join(", ")
-            ),
-        });
+        return Some(format!(
+            "unknown top-level field \"{}\". Expected one of {}, or apiVersion and kind",
+            excerpt(strange),
+            SECTIONS.join(", ")
+        ));
     }
     if document.is_empty() {
-        return Err(PatchError::Document {
-            line,
-            problem: "the document is empty".to_owned(),
-        });
+        return Some("the document is empty".to_owned());
     }
-    for section in ["machine", "cluster"] {
-        if document
-            .get(section)
-            .is_some_and(|value| !value.is_object() && !value.is_null())
-        {
-            return Err(PatchError::Document {
-                line,
-                problem: format!("{section} must be a mapping"),
-            });
-        }
-    }
-    Ok(())
+    let section = ["machine", "cluster"].into_iter().find(|section| {
+        let value = document.get(*section);
+        value.is_some_and(|value| !value.is_object() && !value.is_null())
+    })?;
+    Some(format!("{section} must be a mapping"))
 }
 
 #[cfg(test)]
