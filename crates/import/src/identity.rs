@@ -44,7 +44,7 @@ pub fn role(documents: &[Node]) -> Option<MachineRole> {
 
 /// Removes and reports `fields`, and returns their values. A deletion stays, so that it is refused.
 pub fn leave_out(
-    project: &mut Project<'_>,
+    project: &mut Project,
     documents: &mut Vec<Node>,
     fields: &[(&str, &str)],
     advice: &'static str,
@@ -76,7 +76,7 @@ pub fn has_settings(document: &Node) -> bool {
 }
 
 /// Leaves out keys and tokens, and a type that matches `scope`. Returns the keys and tokens.
-pub fn remove(project: &mut Project<'_>, documents: &mut Vec<Node>, scope: &Scope) -> Vec<Node> {
+pub fn remove(project: &mut Project, documents: &mut Vec<Node>, scope: &Scope) -> Vec<Node> {
     let named = role(documents);
     if ROLES
         .into_iter()

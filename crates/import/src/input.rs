@@ -22,7 +22,7 @@ fn in_file(path: &Path) -> impl Fn(Problem) -> Error {
 }
 
 pub fn read(
-    project: &mut Project<'_>,
+    project: &mut Project,
     options: &Options<'_>,
     stdin: &mut Stdin<'_>,
 ) -> Result<(), Error> {
@@ -32,7 +32,7 @@ pub fn read(
     }
     if let Some(directory) = options.against {
         project.configurations =
-            verify::load(directory, project.env).map_err(in_file(directory))?;
+            verify::load(directory, &project.env).map_err(in_file(directory))?;
     }
     for path in options.env_files {
         load_variables(project, path)?;
@@ -68,14 +68,14 @@ pub fn split_machine(argument: &Path) -> (&Path, Option<String>) {
     }
 }
 
-fn load_variables(project: &mut Project<'_>, path: &Path) -> Result<(), Error> {
-    let text = files::read(path, project.env).map_err(in_file(path))?;
+fn load_variables(project: &mut Project, path: &Path) -> Result<(), Error> {
+    let text = files::read(path, &project.env).map_err(in_file(path))?;
     project.variables.load(&text).map_err(in_file(path))
 }
 
 /// Detects the format of a file by its content.
 fn read_file(
-    project: &mut Project<'_>,
+    project: &mut Project,
     path: &Path,
     options: &Options<'_>,
     stdin: &mut Stdin<'_>,
@@ -85,7 +85,7 @@ fn read_file(
             .map_err(Problem::from)
             .and_then(|bytes| Text::of(&bytes))
     } else {
-        files::read(path, project.env)
+        files::read(path, &project.env)
     };
     let text = text.map_err(in_file(path))?;
     let within = limits::check(&text.content).map_err(|limit| match limit {
@@ -151,7 +151,7 @@ fn read_file(
 
 /// Adds a patch for `talosctl`, which substitutes nothing.
 fn add_plain(
-    project: &mut Project<'_>,
+    project: &mut Project,
     path: &Path,
     mut content: Content,
     options: &Options<'_>,

@@ -217,7 +217,7 @@ impl Member<'_> {
 }
 
 fn members<'p>(
-    project: &'p Project<'_>,
+    project: &'p Project,
     names: &'p BTreeMap<String, String>,
     renamed: &[(String, String)],
 ) -> Vec<Member<'p>> {
@@ -251,7 +251,7 @@ fn members<'p>(
 
 /// `names` maps hosts to TalosMachines. The fields that the result covers are no longer left out.
 pub fn collect(
-    project: &mut Project<'_>,
+    project: &mut Project,
     names: &BTreeMap<String, String>,
     renamed: &[(String, String)],
 ) -> Inventory {
@@ -341,7 +341,7 @@ pub fn collect(
     }
 }
 
-fn warn_of_shared_host_names(project: &mut Project<'_>) {
+fn warn_of_shared_host_names(project: &mut Project) {
     let names_host = |document: &Node| {
         let paths = ["machine.network.hostname", "hostname"];
         paths.iter().any(|path| !document.at(path).is_blank())

@@ -145,7 +145,7 @@ pub enum Error {
 /// The converted input, before it is checked.
 pub struct Conversion<'a> {
     options: Options<'a>,
-    project: Project<'a>,
+    project: Project,
     cluster: String,
     patches: Vec<Imported>,
     inventory: Option<Inventory>,
@@ -175,7 +175,7 @@ pub struct Manifests {
 /// Reads and converts the input.
 pub fn convert<'a>(
     options: Options<'a>,
-    env: &'a Env,
+    env: &Env,
     stdin: &mut Stdin<'_>,
 ) -> Result<Conversion<'a>, Error> {
     let mut project = Project::new(env);

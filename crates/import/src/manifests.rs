@@ -66,7 +66,7 @@ pub fn all_machines() -> Value {
 
 /// `machines` maps hosts to TalosMachines. On each machine, priorities rise from the first one.
 pub fn build(
-    project: &mut Project<'_>,
+    project: &mut Project,
     machines: &BTreeMap<String, String>,
     options: &Options<'_>,
 ) -> Vec<Imported> {
@@ -171,11 +171,7 @@ fn without_copies(sources: Vec<(Source, Entries)>) -> Vec<(Source, Entries)> {
 }
 
 /// The entries of `source` that Ichor accepts. The others are reported.
-fn accept(
-    project: &mut Project<'_>,
-    source: &Source,
-    machines: &BTreeMap<String, String>,
-) -> Entries {
+fn accept(project: &mut Project, source: &Source, machines: &BTreeMap<String, String>) -> Entries {
     if let Scope::Hosts(_, hosts) = &source.scope
         && let Some(host) = hosts.iter().find(|host| !machines.contains_key(*host))
     {
@@ -212,7 +208,7 @@ fn accept(
 
 /// `spec.target`, and the end of the object's name.
 fn target(
-    project: &mut Project<'_>,
+    project: &mut Project,
     scope: &Scope,
     role: MachineRole,
     machines: &BTreeMap<String, String>,
@@ -238,7 +234,7 @@ fn target(
 
 /// The public and the secret text of a patch for one role, each with whether it is secret.
 fn split(
-    project: &mut Project<'_>,
+    project: &mut Project,
     source: &Source,
     entries: &Entries,
     role: MachineRole,

@@ -94,10 +94,7 @@ pub fn describe(documents: &[Node]) -> String {
 
 /// The TalosMachine of each host. `init` names it after the Node, and Talos names the Node after
 /// the host name. The caller applies `rename`, whose hosts get no warning.
-pub fn machines(
-    project: &mut Project<'_>,
-    rename: &[(String, String)],
-) -> BTreeMap<String, String> {
+pub fn machines(project: &mut Project, rename: &[(String, String)]) -> BTreeMap<String, String> {
     let mut documents = project
         .sources
         .iter()
@@ -143,7 +140,7 @@ pub fn machines(
 }
 
 /// The host name of a host that configures none. An address, a UUID or a file's role is not one.
-fn presumed_name<'a>(project: &Project<'_>, host: &'a str) -> Option<&'a str> {
+fn presumed_name<'a>(project: &Project, host: &'a str) -> Option<&'a str> {
     let mut name = host;
     if project.file_hosts.contains(host) {
         // talhelper writes CLUSTER-HOST.yaml.

@@ -18,11 +18,7 @@ pub fn is_template(document: &Node) -> bool {
     document.get("apiVersion").is_none() && KINDS.contains(&identity(document).0)
 }
 
-pub fn read(
-    project: &mut Project<'_>,
-    folder: &Path,
-    mut documents: Vec<Node>,
-) -> Result<(), Problem> {
+pub fn read(project: &mut Project, folder: &Path, mut documents: Vec<Node>) -> Result<(), Problem> {
     if !documents.iter().all(is_template) {
         return Err(Problem::Expected(
             "only the kinds Cluster, ControlPlane, Workers and Machine in an Omni template",
@@ -134,7 +130,7 @@ pub fn read(
     Ok(())
 }
 
-fn add_install_disk(project: &mut Project<'_>, document: &Node, origin: &str, scope: &Scope) {
+fn add_install_disk(project: &mut Project, document: &Node, origin: &str, scope: &Scope) {
     let install = document.at("install");
     project.leave_others(install, &["disk"]);
     let patch = map([("machine.install.disk", install.at("disk"))]);

@@ -26,8 +26,9 @@ const SCHEMES: [&str; 14] = [
 ];
 
 /// What happens to a placeholder that is still in a patch.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum Unreplaced {
+    #[default]
     Warn,
     /// Variables were substituted, so a remaining `${` was escaped on purpose.
     FailTemplates,
@@ -114,7 +115,7 @@ pub fn first_reference(documents: &[Node]) -> Option<String> {
 }
 
 /// Reports the placeholders in `documents`, which set the entry `title`. Returns whether it can be imported.
-pub fn check(project: &mut Project<'_>, source: &Source, title: &str, documents: &[Node]) -> bool {
+pub fn check(project: &mut Project, source: &Source, title: &str, documents: &[Node]) -> bool {
     let mut is_usable = true;
     for (path, placeholder) in find_all(documents) {
         let place = format!("{}: {path}", source.origin);

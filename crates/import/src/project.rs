@@ -98,8 +98,9 @@ pub struct Source {
     pub unreplaced: Unreplaced,
 }
 
-pub struct Project<'a> {
-    pub env: &'a Env,
+#[derive(Default)]
+pub struct Project {
+    pub env: Env,
     pub variables: Variables,
     /// How the placeholders of the file that is being read are treated.
     pub unreplaced: Unreplaced,
@@ -132,27 +133,12 @@ pub struct Project<'a> {
     pub warnings: BTreeSet<String>,
 }
 
-impl<'a> Project<'a> {
-    pub fn new(env: &'a Env) -> Self {
+impl Project {
+    pub fn new(env: &Env) -> Self {
         Self {
-            env,
+            env: env.clone(),
             variables: Variables::new(env.clone()),
-            unreplaced: Unreplaced::Warn,
-            configurations: Vec::new(),
-            bases: Vec::new(),
-            cluster: None,
-            sources: Vec::new(),
-            hosts: BTreeSet::new(),
-            listed: Listed::default(),
-            main: None,
-            file_hosts: BTreeSet::new(),
-            digests: BTreeMap::new(),
-            identities: BTreeMap::new(),
-            omitted: BTreeSet::new(),
-            may_lack_rules: false,
-            unmanaged: BTreeMap::new(),
-            plain_text: BTreeSet::new(),
-            warnings: BTreeSet::new(),
+            ..Self::default()
         }
     }
 
@@ -212,7 +198,7 @@ impl<'a> Project<'a> {
 
     /// Reads a patch file that has no variables or templates.
     pub fn read(&self, path: &Path) -> Result<Content, Problem> {
-        let text = files::read(path, self.env)?;
+        let text = files::read(path, &self.env)?;
         Ok(Content {
             documents: placeholders::parse(&text.content)?,
             was_encrypted: text.ciphertext.is_some(),

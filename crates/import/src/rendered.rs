@@ -61,7 +61,7 @@ struct Machine {
 }
 
 pub fn read(
-    project: &mut Project<'_>,
+    project: &mut Project,
     path: &Path,
     with_bases: bool,
     stdin: &mut Stdin<'_>,
@@ -151,7 +151,7 @@ fn find<'a>(documents: &'a [Node], path: &str, kind: &str, field: &str) -> Optio
 
 /// The documents without identity, keys, installer and defaults.
 fn without_generated(
-    project: &mut Project<'_>,
+    project: &mut Project,
     configuration: &Configuration,
     mut documents: Vec<Node>,
     agreement: Agreement,
@@ -196,7 +196,7 @@ fn without_generated(
 }
 
 fn settings(
-    project: &mut Project<'_>,
+    project: &mut Project,
     configuration: &Configuration,
     documents: &[Node],
 ) -> Vec<Setting> {

@@ -42,7 +42,7 @@ pub fn is_config(document: &Node) -> bool {
     document.get("clusterName").is_some() && document.get("nodes").is_some()
 }
 
-pub fn read(project: &mut Project<'_>, folder: &Path, mut config: Node) -> Result<(), Problem> {
+pub fn read(project: &mut Project, folder: &Path, mut config: Node) -> Result<(), Problem> {
     project.variables.substitute(&mut config);
     let minor = match config.at("talosVersion").string() {
         "" => Some(DEFAULT_MINOR),
@@ -126,14 +126,14 @@ fn overrides(node: &Node, field: &str) -> bool {
     }
 }
 
-struct Reader<'a, 'e> {
-    project: &'a mut Project<'e>,
+struct Reader<'a> {
+    project: &'a mut Project,
     folder: &'a Path,
     config: &'a Node,
     minor: u32,
 }
 
-impl Reader<'_, '_> {
+impl Reader<'_> {
     fn cluster_fields(&mut self) {
         for role in ROLES {
             let (mut patch, scope) = (Patch::new(self.minor), Scope::Role(role));
@@ -297,7 +297,7 @@ impl Reader<'_, '_> {
         let Some(path) = item.at(content).string().strip_prefix('@') else {
             return Ok(());
         };
-        let file = files::read(&self.folder.join(path.trim()), self.project.env)?;
+        let file = files::read(&self.folder.join(path.trim()), &self.project.env)?;
         let is_secret = file.ciphertext.is_some() || (!is_verbatim && file.content.contains('$'));
         let value = if is_verbatim {
             quoted(file.content)
@@ -399,7 +399,7 @@ impl Reader<'_, '_> {
     }
 
     fn file(&mut self, path: &Path, has_variables: bool) -> Result<Content, Problem> {
-        let file = files::read(&self.folder.join(path), self.project.env)?;
+        let file = files::read(&self.folder.join(path), &self.project.env)?;
         let mut documents = self.parse(&file.content)?;
         if has_variables {
             for document in &mut documents {

@@ -24,7 +24,7 @@ fn role_name(role: MachineRole) -> &'static str {
     }
 }
 
-pub fn read(project: &mut Project<'_>, folder: &Path, config: &Node) -> Result<(), Problem> {
+pub fn read(project: &mut Project, folder: &Path, config: &Node) -> Result<(), Problem> {
     project.cluster = config.at("clusterName").text().map(str::to_owned);
     project.listed.kubernetes = config.at("kubernetesVersion").string().parse().ok();
     project.listed.talos = config.at("talosVersion").string().parse().ok();
@@ -137,8 +137,8 @@ fn is_template(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "tpl")
 }
 
-fn render(project: &mut Project<'_>, path: &Path, data: &Node) -> Result<Content, Problem> {
-    let text = files::read(path, project.env)?;
+fn render(project: &mut Project, path: &Path, data: &Node) -> Result<Content, Problem> {
+    let text = files::read(path, &project.env)?;
     let rendered = template::render(&text.content, data, &mut project.variables)?;
     Ok(Content {
         documents: yaml::parse(&rendered)?,
@@ -147,7 +147,7 @@ fn render(project: &mut Project<'_>, path: &Path, data: &Node) -> Result<Content
 }
 
 /// topf applies each document as a patch of its own, so a file may repeat a document.
-fn add(project: &mut Project<'_>, path: &Path, scope: &Scope, content: Result<Content, Problem>) {
+fn add(project: &mut Project, path: &Path, scope: &Scope, content: Result<Content, Problem>) {
     let Content {
         documents,
         was_encrypted,

@@ -96,7 +96,7 @@ pub fn load(directory: &Path, env: &Env) -> Result<Vec<Configuration>, Problem> 
 }
 
 /// One line for each machine that would change or cannot be checked. No line contains a value.
-pub fn changes(project: &Project<'_>, patches: &[Imported]) -> Vec<String> {
+pub fn changes(project: &Project, patches: &[Imported]) -> Vec<String> {
     let (mut lines, mut unchecked) = (Vec::new(), project.hosts.clone());
     for configuration in &project.configurations {
         let host = configuration

@@ -19,7 +19,7 @@ use crate::verify::Configuration;
 /// The documents of each machine that its patches must hold. No patch can set what Ichor does not know,
 /// so the base keeps those parts, if there is a base and all machines of its role agree.
 pub fn set_unknown_aside(
-    project: &mut Project<'_>,
+    project: &mut Project,
     all: &[Configuration],
     with_bases: bool,
 ) -> Vec<Vec<Node>> {

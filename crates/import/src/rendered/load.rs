@@ -22,7 +22,7 @@ struct Resource {
 }
 
 pub fn load(
-    project: &mut Project<'_>,
+    project: &mut Project,
     path: &Path,
     stdin: &mut Stdin<'_>,
 ) -> Result<Vec<Configuration>, Problem> {
@@ -68,14 +68,14 @@ pub fn load(
     Ok(all)
 }
 
-fn file(project: &mut Project<'_>, path: &Path) -> Result<Vec<Configuration>, Problem> {
-    let text = files::read_within(path, project.env, MAX_BYTES)?;
+fn file(project: &mut Project, path: &Path) -> Result<Vec<Configuration>, Problem> {
+    let text = files::read_within(path, &project.env, MAX_BYTES)?;
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     configurations(project, stem.trim_end_matches(".sops"), &text.content)
 }
 
 fn configurations(
-    project: &mut Project<'_>,
+    project: &mut Project,
     stem: &str,
     text: &str,
 ) -> Result<Vec<Configuration>, Problem> {

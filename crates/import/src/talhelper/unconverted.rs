@@ -35,7 +35,7 @@ fn converted(parent: &str) -> Option<&'static str> {
 }
 
 /// Reports the fields below `value`, which is at `path`, that do not become part of a patch.
-pub fn report(project: &mut Project<'_>, path: &str, value: &Node) {
+pub fn report(project: &mut Project, path: &str, value: &Node) {
     let parent = path.rsplit('.').next().unwrap_or_default();
     let Some(known) = converted(parent) else {
         return;

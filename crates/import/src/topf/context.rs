@@ -18,7 +18,7 @@ const COMMON: [(&str, &str); 3] = [
 
 /// What the templates of `node` can use. A value that only the machine knows is absent, so that a
 /// template fails instead of reading it as empty. Also returns the node's installer.
-pub fn of(project: &mut Project<'_>, folder: &Path, config: &Node, node: &Node) -> (Node, Image) {
+pub fn of(project: &mut Project, folder: &Path, config: &Node, node: &Node) -> (Node, Image) {
     let fields = |owner: &Node, own: &[(&str, &str)]| {
         let mut all = Node::Null;
         for (name, field) in COMMON.iter().chain(own) {
@@ -85,13 +85,13 @@ pub fn of(project: &mut Project<'_>, folder: &Path, config: &Node, node: &Node) 
 }
 
 fn read_schematic(
-    project: &mut Project<'_>,
+    project: &mut Project,
     folder: &Path,
     file: &str,
     context: &Node,
 ) -> Option<Node> {
     let path = folder.join(file);
-    let mut text = files::read(&path, project.env).ok()?.content;
+    let mut text = files::read(&path, &project.env).ok()?.content;
     if super::is_template(&path) {
         // A variable that only the schematic uses must not fail the import.
         let unresolved = project.variables.unresolved.clone();
