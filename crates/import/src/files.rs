@@ -1,8 +1,8 @@
 //! Reads input files, and decrypts them with the user's `sops`.
 
-use std::fs::File;
-use std::io::Read as _;
-use std::path::Path;
+use std::fs::{DirEntry, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use ichor_api::config_patch::PATCH_LIMIT;
@@ -22,10 +22,6 @@ pub struct Text {
 }
 
 impl Text {
-    pub fn of(bytes: &[u8]) -> Result<Self, Problem> {
-        Self::within(bytes, MAX_BYTES)
-    }
-
     pub fn within(bytes: &[u8], limit: u64) -> Result<Self, Problem> {
         if bytes.len() as u64 >= limit {
             return Err(if limit == MAX_BYTES {
@@ -77,6 +73,21 @@ pub fn read_within(path: &Path, env: &Env, limit: u64) -> Result<Text, Problem> 
         ciphertext: Some(stored.content),
         ..Text::within(&decrypted.stdout, limit)?
     })
+}
+
+/// The YAML files in the directory `path`, in no particular order, or the YAML file `path` itself.
+pub fn yaml_files(path: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = if path.is_file() {
+        vec![path.to_owned()]
+    } else {
+        let entries = path.read_dir()?.collect::<io::Result<Vec<_>>>()?;
+        entries.iter().map(DirEntry::path).collect()
+    };
+    paths.retain(|path| {
+        path.extension()
+            .is_some_and(|extension| extension == "yaml" || extension == "yml")
+    });
+    Ok(paths)
 }
 
 /// The name of a file without its directory and its format extensions.

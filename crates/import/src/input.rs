@@ -83,7 +83,7 @@ fn read_file(
     let text = if path == Path::new("-") {
         stdin(files::MAX_BYTES)
             .map_err(Problem::from)
-            .and_then(|bytes| Text::of(&bytes))
+            .and_then(|bytes| Text::within(&bytes, files::MAX_BYTES))
     } else {
         files::read(path, &project.env)
     };
@@ -110,10 +110,7 @@ fn read_file(
         if let Err(error @ PatchError::Exceeds(_)) = ichor_machine_config::read(&text.content) {
             return Err(in_file(path)(error.into()));
         }
-        let content = Content {
-            documents,
-            was_encrypted: text.ciphertext.is_some(),
-        };
+        let content = Content::of(&text, documents);
         return add_plain(project, path, content, options).map_err(in_file(path));
     }
     if project.cluster.is_some() || (documents.len() > 1 && !omni::is_template(&first)) {
@@ -161,8 +158,7 @@ fn add_plain(
             project.variables.substitute(document);
         }
     }
-    let text: Vec<_> = content.documents.iter().map(yaml::render).collect();
-    let text = text.join("---\n");
+    let text = yaml::render_all(&content.documents);
     let is_shared = |identity: &Identity| {
         let owners = project.identities.entry(identity.clone()).or_default();
         owners.extend(options.machines.iter().cloned());

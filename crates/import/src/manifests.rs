@@ -133,11 +133,7 @@ pub fn build(
                 .iter()
                 .any(|line| line.starts_with(&source.origin))
         {
-            project
-                .unmanaged
-                .entry("no effect on any machine")
-                .or_default()
-                .insert(source.origin.clone());
+            project.leave_with(&source.origin, "no effect on any machine");
         }
     }
     all
@@ -179,9 +175,8 @@ fn accept(project: &mut Project, source: &Source, machines: &BTreeMap<String, St
         return Entries::default();
     }
     let documents = &source.content.documents;
-    let texts: Vec<String> = documents.iter().map(yaml::render).collect();
-    let (entries, refusals) =
-        read(&texts.join("---\n")).unwrap_or_else(|error| (Entries::default(), vec![error]));
+    let (entries, refusals) = read(&yaml::render_all(documents))
+        .unwrap_or_else(|error| (Entries::default(), vec![error]));
     for refusal in refusals {
         project.may_lack_rules |= documents.iter().any(|document| {
             identity(document).0 == FIREWALL_RULE || document.get("portSelector").is_some()

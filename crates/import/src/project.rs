@@ -78,6 +78,16 @@ pub struct Content {
     pub was_encrypted: bool,
 }
 
+impl Content {
+    /// The `documents` that were parsed from `file`.
+    pub fn of(file: &files::Text, documents: Vec<Node>) -> Self {
+        Self {
+            documents,
+            was_encrypted: file.ciphertext.is_some(),
+        }
+    }
+}
+
 impl From<Vec<Node>> for Content {
     fn from(documents: Vec<Node>) -> Self {
         Self {
@@ -199,10 +209,7 @@ impl Project {
     /// Reads a patch file that has no variables or templates.
     pub fn read(&self, path: &Path) -> Result<Content, Problem> {
         let text = files::read(path, &self.env)?;
-        Ok(Content {
-            documents: placeholders::parse(&text.content)?,
-            was_encrypted: text.ciphertext.is_some(),
-        })
+        Ok(Content::of(&text, placeholders::parse(&text.content)?))
     }
 
     /// Adds the next patch, or records why it could not be read.

@@ -406,10 +406,7 @@ impl Reader<'_> {
                 self.project.variables.substitute(document);
             }
         }
-        Ok(Content {
-            documents,
-            was_encrypted: file.ciphertext.is_some(),
-        })
+        Ok(Content::of(&file, documents))
     }
 
     /// talhelper's template data is the Go value of the whole configuration, which is not available.

@@ -140,10 +140,7 @@ fn is_template(path: &Path) -> bool {
 fn render(project: &mut Project, path: &Path, data: &Node) -> Result<Content, Problem> {
     let text = files::read(path, &project.env)?;
     let rendered = template::render(&text.content, data, &mut project.variables)?;
-    Ok(Content {
-        documents: yaml::parse(&rendered)?,
-        was_encrypted: text.ciphertext.is_some(),
-    })
+    Ok(Content::of(&text, yaml::parse(&rendered)?))
 }
 
 /// topf applies each document as a patch of its own, so a file may repeat a document.

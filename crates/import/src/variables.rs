@@ -275,7 +275,8 @@ mod tests {
     fn expansion_follows_envsubst_and_dotenv() {
         let mut variables = Variables::default();
         let file = "---\r\n# comment\nA: a:1 # comment\nexport B=\"${A}\\n\nb\"\nC='$A'\nEMPTY:\n";
-        variables.load(&Text::of(file.as_bytes()).unwrap()).unwrap();
+        let text = Text::within(file.as_bytes(), crate::files::MAX_BYTES).unwrap();
+        variables.load(&text).unwrap();
         for (text, expected) in [
             ("$A/${A}x", "a:1/a:1x"),
             ("$B $C", "a:1\n\nb $A"),

@@ -46,21 +46,7 @@ impl Configuration {
 /// Reads the machine configurations in `directory`, and skips other files.
 pub fn load(directory: &Path, env: &Env) -> Result<Vec<Configuration>, Problem> {
     let mut all = Vec::new();
-    let paths: Vec<_> = if directory.is_file() {
-        vec![directory.to_owned()]
-    } else {
-        directory
-            .read_dir()?
-            .map(|entry| Ok(entry?.path()))
-            .collect::<Result<_, Problem>>()?
-    };
-    for path in paths {
-        if path
-            .extension()
-            .is_none_or(|extension| extension != "yaml" && extension != "yml")
-        {
-            continue;
-        }
+    for path in files::yaml_files(directory)? {
         let text = files::read(&path, env)?.content;
         let documents = yaml::parse(&text)?;
         if documents.first().is_some_and(crate::rendered::is_resource) {

@@ -31,14 +31,7 @@ pub fn load(
         let text = files::Text::within(&stdin(MAX_BYTES)?, MAX_BYTES)?;
         all = configurations(project, "stdin", &text.content)?;
     } else if path.is_dir() {
-        let mut paths = path
-            .read_dir()?
-            .map(|entry| Ok(entry?.path()))
-            .collect::<Result<Vec<_>, Problem>>()?;
-        paths.retain(|path| {
-            path.extension()
-                .is_some_and(|extension| extension == "yaml" || extension == "yml")
-        });
+        let mut paths = files::yaml_files(path)?;
         paths.sort();
         for path in paths {
             let name = path
