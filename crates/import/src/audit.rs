@@ -74,13 +74,9 @@ impl BaseAudit {
         own_file: Option<String>,
         patches: &[ParsedPatch],
     ) -> Result<(), RenderError> {
-        let (name, role) = (
-            machine.metadata.name.as_deref().unwrap_or_default(),
-            machine.spec.role,
-        );
-        let patched =
-            |base: Option<String>| Some(merge(base?, name, machine, patches, None).ok()?.0);
-        let (own, _) = merge(text.to_owned(), name, machine, patches, None)?;
+        let role = machine.spec.role;
+        let patched = |base: Option<String>| Some(merge(base?, machine, patches, None).ok()?.0);
+        let (own, _) = merge(text.to_owned(), machine, patches, None)?;
         let stale =
             patched(base::clean(text, role)).and_then(|clean| base::differences(&own, &clean));
         let (stale, is_shared) = (stale.unwrap_or_default(), own_file.is_none());

@@ -403,14 +403,10 @@ fn talos_versions(
 fn installers(all: &[(&Member<'_>, Option<Value>)]) -> (Vec<Value>, Vec<String>) {
     let (mut entries, mut seen, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
     for (member, entry) in all {
-        let sharing = all.iter().filter(|(_, other)| other == entry);
-        let (sharing, others): (Vec<_>, Vec<_>) = (
-            sharing.map(|(member, _)| *member).collect(),
-            all.iter().filter(|(_, other)| other != entry).collect(),
-        );
-        let is_of_role = sharing.iter().all(|other| other.role == member.role)
+        let (sharing, others): (Vec<_>, Vec<_>) = all.iter().partition(|(_, other)| other == entry);
+        let is_of_role = sharing.iter().all(|(other, _)| other.role == member.role)
             && others.iter().all(|(other, _)| other.role != member.role);
-        let names: Vec<_> = sharing.iter().filter_map(|other| other.name).collect();
+        let names: Vec<_> = sharing.iter().filter_map(|(other, _)| other.name).collect();
         let target = if others.is_empty() {
             Some(all_machines())
         } else if is_of_role {

@@ -188,7 +188,7 @@ pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<Rendered> {
             env,
         )?;
         bases.push((machine.clone(), text.clone(), own_file));
-        let (text, labels) = merge(text, &name, &machine, &patches, Some(&talos))?;
+        let (text, labels) = merge(text, &machine, &patches, Some(&talos))?;
         if machine
             .spec
             .node_name
@@ -342,11 +342,11 @@ fn read_base(path: PathBuf, machine: &TalosMachine, env: &Env) -> Result<String>
 /// The merged configuration, and the labels that it lacks because a kubelet may not set them.
 pub(crate) fn merge(
     base: String,
-    name: &str,
     machine: &TalosMachine,
     patches: &[ParsedPatch],
     talos: Option<&Version>,
 ) -> Result<(String, Vec<String>)> {
+    let name = machine.metadata.name.as_deref().unwrap_or_default();
     let talos = talos.map(ToString::to_string);
     let context = Context {
         talos_version: talos.as_deref(),

@@ -370,31 +370,24 @@ impl Reader<'_> {
             .list(format!("{prefix}{field}"), owner.at(field));
         for (index, item) in items.iter().enumerate() {
             let text = item.string();
-            if let Some(path) = text.strip_prefix('@').or((!is_patch).then_some(text)) {
-                let path = Path::new(path.trim());
-                let content = self.file(path, is_patch);
-                self.project
-                    .add(&files::stem(path), path.display(), scope.clone(), content);
+            let file = text.strip_prefix('@').or((!is_patch).then_some(text));
+            let (path, content) = if let Some(path) = file {
+                let path = path.trim();
+                (Some(path), self.file(Path::new(path), is_patch))
             } else if !text.is_empty()
                 && !text.contains([' ', '\n'])
                 && !text.starts_with(['[', '{'])
             {
                 // Talos reads such a word as a file name, so talhelper substitutes nothing.
-                let content = self.project.read(&self.folder.join(text));
-                self.project
-                    .add(&files::stem(Path::new(text)), text, scope.clone(), content);
+                (Some(text), self.project.read(&self.folder.join(text)))
+            } else if matches!(item, Node::List(_) | Node::Map(_)) {
+                (None, Err(Problem::Expected("a string")))
             } else {
-                let content = match item {
-                    Node::List(_) | Node::Map(_) => Err(Problem::Expected("a string")),
-                    _ => self.parse(text).map(Content::from),
-                };
-                self.project.add(
-                    "",
-                    format!("{prefix}{field}[{index}]"),
-                    scope.clone(),
-                    content,
-                );
-            }
+                (None, self.parse(text).map(Content::from))
+            };
+            let name = files::stem(Path::new(path.unwrap_or_default()));
+            let origin = path.map_or_else(|| format!("{prefix}{field}[{index}]"), str::to_owned);
+            self.project.add(&name, origin, scope.clone(), content);
         }
     }
 
