@@ -1,32 +1,11 @@
 //! Takes the machine's type, keys and tokens out of a patch. No patch may set them.
 
 use ichor_api::MachineRole;
+use ichor_machine_config::base::key_paths;
+use ichor_machine_config::schema::LEGACY;
 
 use crate::project::{Project, ROLES, Scope};
 use crate::tree::{Node, Tree as _, identity, is_header, take};
-
-/// The kind of a document, and a path in it. An empty path stands for the whole document.
-const KEYS: [(&str, &str); 19] = [
-    ("", "machine.token"),
-    ("", "machine.ca"),
-    ("", "machine.acceptedCAs"),
-    ("", "cluster.id"),
-    ("", "cluster.secret"),
-    ("", "cluster.token"),
-    ("", "cluster.ca"),
-    ("", "cluster.acceptedCAs"),
-    ("", "cluster.aggregatorCA"),
-    ("", "cluster.etcd.ca"),
-    ("", "cluster.serviceAccount"),
-    ("", "cluster.aescbcEncryptionSecret"),
-    ("", "cluster.secretboxEncryptionSecret"),
-    ("DiscoveryIdentityConfig", ""),
-    ("KubeAPIServerCAConfig", ""),
-    ("KubeAggregatorCAConfig", ""),
-    ("KubeEtcdEncryptionConfig", ""),
-    ("KubeServiceAccountConfig", "issuer.privateKey"),
-    ("KubeServiceAccountConfig", "accepted.publicKeys"),
-];
 
 pub const ADVICE: &str =
     "new machines take these from spec.talos.configSecretRef of the TalosCluster";
@@ -43,6 +22,7 @@ pub fn role(documents: &[Node]) -> Option<MachineRole> {
 }
 
 /// Removes and reports `fields`, and returns their values. A deletion stays, so that it is refused.
+/// A field is the kind of a document, and a path in it. An empty path stands for the whole document.
 pub fn leave_out(
     project: &mut Project,
     documents: &mut Vec<Node>,
@@ -85,5 +65,6 @@ pub fn remove(project: &mut Project, documents: &mut Vec<Node>, scope: &Scope) -
         let advice = "the type is spec.role of each TalosMachine";
         leave_out(project, documents, &[("", "machine.type")], advice);
     }
-    leave_out(project, documents, &KEYS, ADVICE)
+    let keys = key_paths().map(|(kind, path)| (if kind == LEGACY { "" } else { kind }, path));
+    leave_out(project, documents, &keys.collect::<Vec<_>>(), ADVICE)
 }

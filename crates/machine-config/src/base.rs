@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::config::Config;
 use crate::defaults::{self, DISK_SELECTOR, INSTALL_DISKS, OBSOLETE, Path, put};
 use crate::forms::{Component, conflicts_in};
-use crate::risk::table::REFUSED;
+use crate::risk::table::{CERTIFICATE_AUTHORITIES, CLUSTER_KEYS, REFUSED};
 use crate::schema::{self, LEGACY, Type};
 use crate::unknown::Unknown;
 use crate::{Entry, compare, merge, yaml};
@@ -50,6 +50,11 @@ fn paths(list: &'static str) -> impl Iterator<Item = Path> {
             (LEGACY, path)
         }
     })
+}
+
+/// The cluster's certificate authorities, identity, tokens and keys, which only a base can have.
+pub fn key_paths() -> impl Iterator<Item = Path> {
+    paths(CERTIFICATE_AUTHORITIES).chain(paths(CLUSTER_KEYS))
 }
 
 /// The base for the machines of one role, which run with `texts`. The first supplies the identity,

@@ -204,6 +204,15 @@ pub const UNTESTED: [(&str, &str); 5] = [
 /// Paths that need a reboot before Talos 1.14.
 pub const REBOOT_BEFORE_1_14: &str = "machine.udev machine.baseRuntimeSpecOverrides";
 
+pub const CERTIFICATE_AUTHORITIES: &str = "machine.ca machine.acceptedCAs cluster.ca cluster.acceptedCAs cluster.aggregatorCA cluster.etcd.ca \
+    KubeAPIServerCAConfig KubeAggregatorCAConfig";
+
+/// The cluster's identity, tokens and keys.
+pub const CLUSTER_KEYS: &str = "machine.token cluster.id cluster.secret cluster.token cluster.aescbcEncryptionSecret \
+    cluster.secretboxEncryptionSecret cluster.serviceAccount DiscoveryIdentityConfig \
+    KubeEtcdEncryptionConfig KubeServiceAccountConfig.issuer.privateKey \
+    KubeServiceAccountConfig.accepted.publicKeys";
+
 /// Paths that no patch may set or delete, with the reason.
 pub const REFUSED: [(&str, &str); 4] = [
     (
@@ -212,15 +221,11 @@ pub const REFUSED: [(&str, &str); 4] = [
     ),
     (
         "a patch cannot change certificate authorities. Use kubectl ichor rotate-ca for the Talos CA, or talosctl rotate-ca for the Kubernetes CA",
-        "machine.ca machine.acceptedCAs cluster.ca cluster.acceptedCAs cluster.aggregatorCA cluster.etcd.ca \
-        KubeAPIServerCAConfig KubeAggregatorCAConfig",
+        CERTIFICATE_AUTHORITIES,
     ),
     (
         "a patch cannot change the cluster's identity, tokens or keys",
-        "machine.token cluster.id cluster.secret cluster.token cluster.aescbcEncryptionSecret \
-        cluster.secretboxEncryptionSecret cluster.serviceAccount DiscoveryIdentityConfig \
-        KubeEtcdEncryptionConfig KubeServiceAccountConfig.issuer.privateKey \
-        KubeServiceAccountConfig.accepted.publicKeys",
+        CLUSTER_KEYS,
     ),
     (
         "the document would hand the machine over to Omni",
