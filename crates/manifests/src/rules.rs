@@ -39,19 +39,15 @@ pub(crate) fn all(
             (&old.spec.address, &old.spec.node_name) == (&new.spec.address, &new.spec.node_name)
         })
     };
+    let was_approved = |key: &Key| {
+        let old = before.machines.get(key);
+        old.is_some_and(|old| old.spec.approved)
+    };
     let earlier = Claims::of(&before.machines);
     let mut control_planes = BTreeMap::<_, Vec<TalosMachine>>::new();
     // Of two machines that conflict, the new one is refused.
     let mut machines: Vec<_> = after.machines.iter().collect();
-    machines.sort_by_key(|(key, new)| {
-        (
-            !is_placed(key, new),
-            !before
-                .machines
-                .get(key)
-                .is_some_and(|old| old.spec.approved),
-        )
-    });
+    machines.sort_by_key(|(key, new)| (!is_placed(key, new), !was_approved(key)));
     for (key, new) in machines {
         let mut own = Vec::new();
         if let Some(clash) = clash(claims.rivals(key, new), new) {
@@ -71,19 +67,20 @@ pub(crate) fn all(
         }
         claims.add(key, new);
         let owner = cluster_key(key, &new.spec.cluster_ref.name);
-        let was_approved = before
-            .machines
-            .get(key)
-            .is_some_and(|old| old.spec.approved);
         match after.clusters.get(&owner) {
             None => own.extend(missing(&owner, after)),
             Some(cluster) if new.is_control_plane() && new.spec.approved => {
                 let others = control_planes.entry(owner).or_default();
                 let second = machine::second_control_plane(cluster, others, &key.name);
-                own.extend(second.err().filter(|_| !was_approved).map(Problem::from));
+                own.extend(
+                    second
+                        .err()
+                        .filter(|_| !was_approved(key))
+                        .map(Problem::from),
+                );
                 others.push(new.clone());
             }
-            Some(_) if was_approved && !new.spec.approved => {
+            Some(_) if was_approved(key) && !new.spec.approved => {
                 let message = "whether this is the last worker, whose approval only the RBAC verb override can withdraw";
                 own.push(Problem::new(NotChecked, "", message));
             }
