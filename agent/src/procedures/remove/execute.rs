@@ -7,7 +7,6 @@ use ichor_api::machine::TalosMachineStatus;
 use ichor_api::names::{self, MACHINE_FINALIZER};
 use ichor_api::{ConditionStatus, TalosMachine};
 use jiff::SignedDuration;
-use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::Api;
 
@@ -16,6 +15,7 @@ use super::cancel::{cancel, is_withdrawn};
 use super::decide::next;
 use super::drain::drain;
 use super::facts::{Call, ClusterState, DrainFact, NodeFact, TargetFact};
+use super::former_nodes::delete_node;
 use super::observe::{Observed, observe};
 use super::report::update_ready;
 use super::send::send_call;
@@ -29,8 +29,7 @@ use crate::engine::steps::{Run, forfeit, next_probe};
 use crate::error::PassError;
 use crate::probe::{look, node_name};
 use crate::runtime::context::Context;
-use crate::runtime::deletion::delete_by_uid;
-use crate::runtime::errors::{is_conflict, is_not_found};
+use crate::runtime::errors::is_conflict;
 use crate::runtime::failpoint;
 use crate::runtime::key::Key;
 use crate::runtime::time::{deadline, hold_token};
@@ -482,13 +481,7 @@ async fn finish_removal(
         (&observed.kubernetes, &node)
         && observed.snapshot.owner.is_none()
     {
-        let nodes: Api<Node> = Api::all(client.clone());
-        let params = delete_by_uid(Some(uid.clone()));
-        match nodes.delete(name, &params).await {
-            Ok(_) => {}
-            Err(error) if is_not_found(&error) || is_conflict(&error) => {}
-            Err(error) => return Err(error.into()),
-        }
+        delete_node(client, name, Some(uid.clone())).await?;
         failpoint::hit("after-node-deleted");
     }
     if let (Some(client), ClusterState::Cluster) =

@@ -22,15 +22,18 @@ pub(super) async fn delete(client: &Client, identity: &MachineIdentity) -> Resul
         let found = DirectReader::new(client.clone())
             .get_cluster::<Node>(name)
             .await?;
-        if let Some(node) = found.filter(is_own)
-            && let Err(error) = Api::<Node>::all(client.clone())
-                .delete(name, &delete_by_uid(node.metadata.uid))
-                .await
-            && !is_not_found(&error)
-            && !is_conflict(&error)
-        {
-            return Err(error.into());
+        if let Some(node) = found.filter(is_own) {
+            delete_node(client, name, node.metadata.uid).await?;
         }
     }
     Ok(())
+}
+
+/// Deletes the Node with `uid`. Succeeds if that Node no longer exists.
+pub async fn delete_node(client: &Client, name: &str, uid: Option<String>) -> kube::Result<()> {
+    let nodes: Api<Node> = Api::all(client.clone());
+    match nodes.delete(name, &delete_by_uid(uid)).await {
+        Err(error) if !is_not_found(&error) && !is_conflict(&error) => Err(error),
+        _ => Ok(()),
+    }
 }
