@@ -16,7 +16,6 @@ use tokio::sync::{Mutex, OnceCell};
 
 use crate::probe::etcd::{self, History};
 use crate::runtime::context::Context;
-use crate::runtime::key::Key;
 use crate::status::removal::record_left;
 
 pub struct ClusterView<'c> {
@@ -58,6 +57,44 @@ impl<'c> ClusterView<'c> {
             .machines_with_role(&self.namespace, &self.cluster, MachineRole::ControlPlane)
             .await
             .map_err(|e| ViewError(e.to_string()))
+    }
+
+    /// Records another machine's etcd leave as done if a remaining member no longer lists its ID. That
+    /// machine's own removal performs the other steps later. Returns the updated machine.
+    async fn settle_leave(&self, machine: &TalosMachine, intent: &Intent) -> Option<TalosMachine> {
+        if !intent.call().leaves_etcd() {
+            return None;
+        }
+        let id = intent.member_id.as_deref().and_then(parse_etcd_id)?;
+        let (config, history) = self.credentials().await.ok()?;
+        let machines = self.control_planes().await.ok()?;
+        let name = machine.metadata.name.as_deref();
+        let observation = etcd::observe(self.ctx, &config, &machines, history, name).await;
+        let members = observation.members().filter(|m| !m.all.is_empty())?;
+        let identity = machine.identity();
+        let still_there = members.all.iter().any(|m| {
+            m.listed.id == id || ichor_rules::owners::matches_identity(&m.listed, &identity)
+        });
+        if still_there {
+            return None;
+        }
+        let boot = intent.boot_id.clone();
+        let written = crate::status::write(&self.ctx.client, machine, |status| {
+            record_left(status, boot, Some(id));
+        })
+        .await;
+        match &written {
+            Ok(_) => {
+                tracing::info!(
+                    machine = name,
+                    "confirmed that a control plane whose removal was interrupted has left etcd"
+                );
+            }
+            Err(error) => {
+                tracing::warn!(machine = name, error = %error, "failed to record that the machine has left etcd");
+            }
+        }
+        written.ok()
     }
 }
 
@@ -109,7 +146,7 @@ impl View for ClusterView<'_> {
             if intent.operation == own || !blocks_others(machine, intent) {
                 continue;
             }
-            if settle && settle_leave(self.ctx, machine, intent).await {
+            if settle && self.settle_leave(machine, intent).await.is_some() {
                 settled = true;
                 continue;
             }
@@ -134,61 +171,5 @@ impl View for ClusterView<'_> {
                 (intent.operation == own).then(|| unsettled(m, intent))
             })
             .collect())
-    }
-}
-
-/// Records another machine's etcd leave as done if a remaining member no longer lists its ID. That
-/// machine's own removal performs the other steps later.
-async fn settle_leave(ctx: &Context, machine: &TalosMachine, intent: &Intent) -> bool {
-    if !intent.call().leaves_etcd() {
-        return false;
-    }
-    let Some(id) = intent.member_id.as_deref().and_then(parse_etcd_id) else {
-        return false;
-    };
-    let key = Key::of(machine);
-    let Ok(Some(cluster)) = key.read_cluster(ctx).await else {
-        return false;
-    };
-    let Ok(config) = ctx.credentials.talos(&cluster).await else {
-        return false;
-    };
-    let role = MachineRole::ControlPlane;
-    let machines = ctx
-        .reader
-        .machines_with_role(&key.namespace, &key.cluster, role);
-    let Ok(machines) = machines.await else {
-        return false;
-    };
-    let history = History::of(Some(&cluster));
-    let observation = etcd::observe(ctx, &config, &machines, history, Some(&key.name)).await;
-    let Some(members) = observation.members().filter(|m| !m.all.is_empty()) else {
-        return false;
-    };
-    let identity = machine.identity();
-    let still_there = members
-        .all
-        .iter()
-        .any(|m| m.listed.id == id || ichor_rules::owners::matches_identity(&m.listed, &identity));
-    if still_there {
-        return false;
-    }
-    let boot = intent.boot_id.clone();
-    let written = crate::status::write(&ctx.client, machine, |status| {
-        record_left(status, boot, Some(id));
-    })
-    .await;
-    match written {
-        Ok(_) => {
-            tracing::info!(
-                machine = key.name,
-                "confirmed that a control plane whose removal was interrupted has left etcd"
-            );
-            true
-        }
-        Err(error) => {
-            tracing::warn!(machine = key.name, error = %error, "failed to record that the machine has left etcd");
-            false
-        }
     }
 }
