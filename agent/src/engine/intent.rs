@@ -10,6 +10,7 @@ use ichor_lock::{DisruptiveLock, Operation};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::own_pods::has_terminated;
+use crate::probe::control_plane::running_since;
 use crate::probe::facts::IntentFacts;
 use crate::runtime::context::Context;
 use crate::runtime::time::deadline;
@@ -158,14 +159,10 @@ fn running_container(pod: &Pod) -> Option<(&str, Timestamp)> {
     let [container] = &pod.status.as_ref()?.container_statuses.as_ref()?[..] else {
         return None;
     };
-    let started_at = container
-        .state
-        .as_ref()?
-        .running
-        .as_ref()?
-        .started_at
-        .as_ref()?;
-    Some((container.container_id.as_deref()?, started_at.0))
+    Some((
+        container.container_id.as_deref()?,
+        running_since(container)?,
+    ))
 }
 
 /// Whether the container that recorded `intent` may still be running.

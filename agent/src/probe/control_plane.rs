@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ichor_api::ConditionStatus;
 use ichor_api::conditions::ControlPlaneReason;
+use ichor_k8s::conditions::pod_condition;
 use ichor_rules::drain::workloads::node_of;
 use ichor_rules::drain::{is_ready, pod_name};
 use ichor_rules::peers::Outage;
@@ -11,7 +12,7 @@ use ichor_talos::{CallError, TalosClient};
 use ichor_text::printable;
 use ichor_upgrade::kubernetes::Component;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Client;
 use kube::api::{Api, ListParams};
@@ -116,27 +117,19 @@ async fn mirror_pods(client: &Client, labels: &str) -> Result<Vec<Pod>, NotReady
 }
 
 fn started_at(pod: &Pod) -> Option<Timestamp> {
-    let container = pod.status.as_ref()?.container_statuses.as_ref()?.first()?;
-    Some(
-        container
-            .state
-            .as_ref()?
-            .running
-            .as_ref()?
-            .started_at
-            .as_ref()?
-            .0,
-    )
+    running_since(pod.status.as_ref()?.container_statuses.as_ref()?.first()?)
+}
+
+/// When the container started, if it is running.
+pub fn running_since(container: &ContainerStatus) -> Option<Timestamp> {
+    let running = container.state.as_ref()?.running.as_ref()?;
+    Some(running.started_at.as_ref()?.0)
 }
 
 /// Whether `pod` became Ready in this boot, and so recently that Talos may not know yet. An older
 /// status never overrules Talos, because a kubelet can lose its connection to the API server.
 fn has_just_started(pod: &Pod, boot: Timestamp, now: Timestamp) -> bool {
-    let mut conditions = pod
-        .status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten());
-    let ready = conditions.find(|c| c.type_ == "Ready" && c.status == "True");
+    let ready = pod_condition(pod, "Ready").filter(|c| c.status == "True");
     let since = ready.and_then(|ready| ready.last_transition_time.as_ref());
     // A container in a crash loop is briefly Ready each time that it starts.
     let mut containers = pod
