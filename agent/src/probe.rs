@@ -137,7 +137,6 @@ async fn answer(client: &TalosClient, in_depth: bool) -> Result<Answer, CallErro
         version: identity.version,
         node_name: identity.node_name,
         member_id: identity.member_id.map(|id| id.0),
-        leads: false,
         running: identity.status.stage == ichor_talos::Stage::Running,
         stage: identity.status.stage.to_string(),
         lacks: {
@@ -146,12 +145,7 @@ async fn answer(client: &TalosClient, in_depth: bool) -> Result<Answer, CallErro
             let unmet = unmet.filter(|(name, _)| name != "nodeReady");
             unmet.map(|(_, why)| why).collect::<Vec<_>>().join(", ")
         },
-        booted_at: None,
-        waiting_services: Vec::new(),
-        etcd_service: String::new(),
-        etcd_crash_loops: false,
-        partitions: Vec::new(),
-        platform_config: false,
+        ..Answer::default()
     };
     if answer.lacks.split(", ").any(control_plane::is_component) {
         answer.booted_at = client.boot_time().await.ok();

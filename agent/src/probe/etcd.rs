@@ -175,11 +175,7 @@ pub async fn observe(
     history: History,
     not_from: Option<&str>,
 ) -> Observation {
-    let extras = |name: &str| Extras {
-        list: not_from != Some(name),
-        quota: false,
-    };
-    query(ctx, config, machines, history, extras).await
+    query(ctx, config, machines, history, not_from, false).await
 }
 
 /// Like [`observe`], and also reads the quotas, which only the cluster's status needs.
@@ -189,11 +185,7 @@ pub async fn observe_with_quotas(
     machines: &[TalosMachine],
     history: History,
 ) -> Observation {
-    let extras = Extras {
-        list: true,
-        quota: true,
-    };
-    query(ctx, config, machines, history, |_| extras).await
+    query(ctx, config, machines, history, None, true).await
 }
 
 async fn query(
@@ -201,7 +193,8 @@ async fn query(
     config: &Arc<TalosConfig>,
     machines: &[TalosMachine],
     history: History,
-    extras: impl Fn(&str) -> Extras,
+    not_from: Option<&str>,
+    quota: bool,
 ) -> Observation {
     let deadline = ctx.settings.etcd_deadline;
     let nodes = asked(machines);
@@ -211,15 +204,10 @@ async fn query(
         let mut asks = Vec::with_capacity(nodes.len());
         for machine in &nodes {
             let name = machine.metadata.name.clone().unwrap_or_default();
-            let extras = extras(&name);
-            asks.push(ask(
-                &ctx.network,
-                config.clone(),
-                name,
-                machine.spec.address.clone(),
-                extras,
-                deadline,
-            ));
+            let address = machine.spec.address.clone();
+            let list = not_from != Some(name.as_str());
+            let extras = Extras { list, quota };
+            asks.push(ask(ctx, config, name, address, extras, deadline));
         }
         join_all(asks)
     };
@@ -254,19 +242,8 @@ async fn query(
         let is_owner = |m: &&TalosMachine| m.metadata.name.as_ref() == Some(owner);
         let elsewhere = !listens_at(member, machines.iter().find(is_owner)?);
         let at = host(member.peer_urls.first()?).to_owned();
-        let asked = || {
-            ask(
-                &ctx.network,
-                config.clone(),
-                owner.clone(),
-                at,
-                Extras {
-                    list: false,
-                    ..extras(owner)
-                },
-                deadline / 3,
-            )
-        };
+        let extras = Extras { list: false, quota };
+        let asked = || ask(ctx, config, owner.clone(), at, extras, deadline / 3);
         (elsewhere && reports.get(owner)?.is_err()).then(asked)
     });
     for answer in join_all(unheard).await {
@@ -357,15 +334,15 @@ fn nobody_has_etcd(answers: &[NodeAnswer]) -> bool {
 }
 
 async fn ask(
-    network: &ichor_talos::Network,
-    config: Arc<TalosConfig>,
+    ctx: &Context,
+    config: &TalosConfig,
     machine: String,
     address: String,
     extras: Extras,
     deadline: Duration,
 ) -> NodeAnswer {
-    let client = match TalosClient::connect_via(network, &config, &address, talos_options(deadline))
-    {
+    let options = talos_options(deadline);
+    let client = match TalosClient::connect_via(&ctx.network, config, &address, options) {
         Ok(client) => client,
         Err(error) => {
             return NodeAnswer {
