@@ -209,7 +209,7 @@ impl<'a> Safeguards<'a> {
             .into_iter()
             .map(|(safeguard, check)| match safeguard {
                 Safeguard::LastWorker => {
-                    last_worker::explain(ctx, cluster, self.machine, self.requester, check)
+                    last_worker::explain(ctx, self.machine, self.requester, check)
                 }
                 _ => check,
             });

@@ -11,6 +11,7 @@ use kube::ResourceExt as _;
 
 use crate::probe::node::{self, NodeError, node};
 use crate::runtime::context::Context;
+use crate::runtime::key::lock_of;
 
 /// How many machines are read individually before the whole cluster is listed.
 const CANDIDATES: usize = 3;
@@ -108,17 +109,8 @@ async fn with_nodes(
 ///
 /// While another reboot holds the lock, its machine is unavailable only for the moment. A refusal
 /// of the request `uid` is then a wait for its turn.
-pub fn explain(
-    ctx: &Context,
-    cluster: &TalosCluster,
-    target: &TalosMachine,
-    uid: &str,
-    check: Check,
-) -> Check {
-    let meta = &cluster.metadata;
-    let lease = ichor_api::names::lease_name(meta.name.as_deref().unwrap_or_default());
-    let lease = ichor_lock::LeaseKey::new(meta.namespace.clone().unwrap_or_default(), lease);
-    match ctx.locks.live(&lease) {
+pub fn explain(ctx: &Context, target: &TalosMachine, uid: &str, check: Check) -> Check {
+    match ctx.locks.live(&lock_of(target)) {
         Some(holder) if !check.passes() && holder.kind == "TalosOperation" && holder.uid != uid => {
             let message = format!("waiting for TalosOperation {} to finish", holder.name);
             let reason = BlockedReason::ClusterLockHeld;

@@ -42,10 +42,9 @@ pub(super) async fn suspicion(
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     // The cache supplies only addresses, and a stale address can only raise a suspicion.
     let mut machines: Vec<TalosMachine> = ctx
-        .watched()
+        .watched_in(cluster)
         .iter()
-        .filter(|m| m.is_control_plane() && m.spec.cluster_ref.name == name)
-        .filter(|m| m.metadata.namespace == cluster.metadata.namespace)
+        .filter(|m| m.is_control_plane())
         .map(|m| m.as_ref().clone())
         .collect();
     let mut recorded = cluster
