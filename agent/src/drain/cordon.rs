@@ -13,7 +13,7 @@ use super::Held;
 use super::calls::{bounded, node};
 use super::conditions::publish;
 use super::{DrainError, FIELD_MANAGER};
-use crate::runtime::errors::is_not_found;
+use crate::runtime::errors::{is_conflict, is_not_found};
 
 /// The number of attempts to patch a Node. The kubelet writes the Node's status every few seconds,
 /// so conflicts are normal.
@@ -145,9 +145,7 @@ async fn patched(
     let call = nodes.patch_metadata(name, &params, &patch);
     match bounded(what, limit, call).await {
         Ok(_) => Ok(true),
-        Err(DrainError::Api { source, .. }) if matches!(&*source, kube::Error::Api(status) if status.is_conflict()) => {
-            Ok(false)
-        }
+        Err(DrainError::Api { source, .. }) if is_conflict(&source) => Ok(false),
         Err(error) => Err(error),
     }
 }

@@ -94,14 +94,6 @@ pub async fn announce_blocked(
     bounded(what, limits.read, create).await.map(drop)
 }
 
-fn cut(text: &str, limit: usize) -> &str {
-    let mut end = text.len().min(limit);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
-}
-
 fn event_name(machine: &TalosMachine, episode: &str) -> String {
     let name = machine.name_any();
     let uid = machine.uid();
@@ -112,9 +104,6 @@ fn event_name(machine: &TalosMachine, episode: &str) -> String {
         .chain_update([0])
         .chain_update(episode)
         .finalize();
-    let hash = digest[..8].iter().fold(String::new(), |mut hash, byte| {
-        let _ = write!(hash, "{byte:02x}");
-        hash
-    });
-    format!("{}.{hash}", cut(&name, 230).trim_end_matches(['.', '-']))
+    let prefix = name[..name.floor_char_boundary(230)].trim_end_matches(['.', '-']);
+    format!("{prefix}.{digest:.16x}")
 }

@@ -26,7 +26,7 @@ use super::{
     last_replica, returned,
 };
 use crate::runtime::deletion::delete_by_uid;
-use crate::runtime::errors::is_not_found;
+use crate::runtime::errors::{is_conflict, is_not_found};
 
 /// Runs one drain pass: cordons the Node if needed, evicts the eligible pods and reports those that
 /// remain. It does not wait for pods to terminate.
@@ -379,10 +379,7 @@ pub(super) async fn delete(
     let what = || format!("delete the agent's pod {}/{}", pod.namespace, pod.name);
     match bounded(what, limits.read, pods.delete(&pod.name, &params)).await {
         Ok(_) => Ok(()),
-        Err(DrainError::Api { source, .. })
-            if is_not_found(&source)
-                || matches!(&*source, kube::Error::Api(status) if status.is_conflict()) =>
-        {
+        Err(DrainError::Api { source, .. }) if is_not_found(&source) || is_conflict(&source) => {
             Ok(())
         }
         Err(error) => Err(error),

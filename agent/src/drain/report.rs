@@ -9,7 +9,7 @@ use ichor_api::reason::Reason;
 use ichor_rules::drain::{
     Operator, RefuseReason, blocked_by, budgets_of, controller, explain_for, has_returned, pod_name,
 };
-use ichor_text::printable;
+use ichor_text::{abridged, printable};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -139,36 +139,31 @@ impl<'p> Left<'p> {
         budgets: &[PodDisruptionBudget],
         request: &DrainRequest<'_>,
     ) -> Self {
-        let answer = match sent {
+        match sent {
             None | Some(Sent::NotYet | Sent::Answered(Answer::Admitted | Answer::Gone)) => {
-                return Self::new(pod, Reason::Waiting, "queued for eviction").set_progressing();
+                Self::new(pod, Reason::Waiting, "queued for eviction").set_progressing()
             }
             Some(Sent::LastReplica) => {
                 let why = "the last Ready pod of its ReplicaSet, kept for up to a minute until a replacement is Ready";
-                return Self::new(pod, Reason::LastReplica, why).set_progressing();
+                Self::new(pod, Reason::LastReplica, why).set_progressing()
             }
-            Some(Sent::SeveralBudgets(names)) => return Self::several_budgets(pod, names),
-            Some(Sent::SameBudget(text)) => return Self::budget(pod, text, budgets, request),
-            Some(Sent::Answered(answer)) => answer,
-        };
-        match answer {
-            Answer::Admitted | Answer::Gone => {
-                Self::new(pod, Reason::Waiting, "queued for eviction").set_progressing()
+            Some(Sent::SeveralBudgets(names)) => Self::several_budgets(pod, names),
+            Some(Sent::SameBudget(text) | Sent::Answered(Answer::Budget { text, .. })) => {
+                Self::budget(pod, text, budgets, request)
             }
-            Answer::Budget { text, .. } => Self::budget(pod, text, budgets, request),
-            Answer::SeveralBudgets => {
+            Some(Sent::Answered(Answer::SeveralBudgets)) => {
                 let names: Vec<_> = budgets_of(pod, budgets)
                     .iter()
                     .filter_map(|b| b.metadata.name.clone())
                     .collect();
                 Self::several_budgets(pod, &names)
             }
-            Answer::Throttled(text) => Self::new(
+            Some(Sent::Answered(Answer::Throttled(text))) => Self::new(
                 pod,
                 Reason::Throttled,
                 format!("the API server throttled the eviction, which will be retried: {text}"),
             ),
-            Answer::Denied(text) => Self {
+            Some(Sent::Answered(Answer::Denied(text))) => Self {
                 moves: Operator::of(pod) == Some(Operator::KubeVirt)
                     && request.elapsed < request.limits.operator_wait,
                 ..Self::new(
@@ -177,12 +172,12 @@ impl<'p> Left<'p> {
                     format!("the eviction was denied, and will be retried: {text}"),
                 )
             },
-            Answer::NamespaceTerminating => Self::new(
+            Some(Sent::Answered(Answer::NamespaceTerminating)) => Self::new(
                 pod,
                 Reason::NamespaceTerminating,
                 "waiting for Kubernetes to delete the pod, because its namespace is terminating",
             ),
-            Answer::Failed(text) => {
+            Some(Sent::Answered(Answer::Failed(text))) => {
                 Self::new(pod, Reason::Error, format!("eviction failed: {text}"))
             }
         }
@@ -315,7 +310,7 @@ pub(super) fn came_back(
     (!names.is_empty()).then(|| {
         format!(
             "Pods were created on the Node after it was cordoned: {}. Scale down their controllers, or remove spec.nodeName or the toleration of node.kubernetes.io/unschedulable from the pod template",
-            some_of(&names)
+            abridged(&names, NAMES)
         )
     })
 }
@@ -353,7 +348,7 @@ pub(super) fn sentence(node: &str, total: i32, left: &[Left<'_>]) -> String {
     let mut parts: Vec<String> = groups
         .iter()
         .take(GROUPS)
-        .map(|(why, _, names)| format!("{}: {why}", some_of(names)))
+        .map(|(why, _, names)| format!("{}: {why}", abridged(names, NAMES)))
         .collect();
     if beyond > 0 {
         parts.push(format!("{beyond} more for other reasons"));
@@ -363,12 +358,4 @@ pub(super) fn sentence(node: &str, total: i32, left: &[Left<'_>]) -> String {
         parts.join("; "),
         left.len()
     )
-}
-
-fn some_of(names: &[String]) -> String {
-    let shown = names.iter().take(NAMES).cloned().collect::<Vec<_>>();
-    match names.len().saturating_sub(NAMES) {
-        0 => shown.join(", "),
-        more => format!("{} and {more} more", shown.join(", ")),
-    }
 }

@@ -102,7 +102,7 @@ pub(super) async fn send(
     let wave = Wave {
         held,
         client,
-        grace_period_seconds,
+        grace_seconds: grace_period_seconds.and_then(|s| u32::try_from(s).ok()),
         limits,
         room: Semaphore::new(limits.in_flight.max(1)),
         until: Instant::now() + limits.begin_within,
@@ -164,7 +164,7 @@ impl<'p> Group<'p> {
                 if let Some(sent) = needless() {
                     return (index, sent);
                 }
-                let answer = wave.evict(pod).await;
+                let answer = evict(wave.client, pod, wave.grace_seconds, wave.limits.evict).await;
                 if let Answer::Budget { text, settled } = &answer {
                     // "Still being processed" describes the PodDisruptionBudget only if the pod is
                     // ready. An unready pod also gets it after a recent change.
@@ -190,7 +190,7 @@ impl<'p> Group<'p> {
 struct Wave<'a> {
     held: Held<'a>,
     client: &'a Client,
-    grace_period_seconds: Option<i64>,
+    grace_seconds: Option<u32>,
     limits: &'a DrainLimits,
     room: Semaphore,
     until: Instant,
@@ -199,12 +199,5 @@ struct Wave<'a> {
 impl Wave<'_> {
     fn may_begin(&self) -> bool {
         Instant::now() < self.until && (self.held)()
-    }
-
-    async fn evict(&self, pod: &Pod) -> Answer {
-        let grace = self
-            .grace_period_seconds
-            .and_then(|s| u32::try_from(s).ok());
-        evict(self.client, pod, grace, self.limits.evict).await
     }
 }
