@@ -167,8 +167,6 @@ pub(super) struct Readings<'a> {
     pub planned: Result<Planned, PlanError>,
     pub health: Result<(), Unhealthy>,
     pub boot_id: Option<&'a str>,
-    /// The machine has booted since its trial began. Talos does not reboot for a trial.
-    pub is_new_boot: bool,
     pub repair: Option<Repair>,
     /// The repair has passed the queue, and its record no longer tells it from another change.
     pub has_turn: bool,
@@ -236,9 +234,10 @@ pub(super) fn assess(
         && plan.as_ref().is_ok_and(|plan| plan.trial == Trial::None);
     let reverted_for = state.timers.note(&Timer::Reverted, is_reverted, now);
     let trial = machine.status.as_ref().and_then(|s| s.trial.as_ref());
-    record.is_trial_disturbed |= was_tried
-        && trial.is_some()
-        && (read.is_new_boot || matches!(health, Err(Unhealthy::Peer(_))));
+    // The machine has booted since its trial began. Talos does not reboot for a trial.
+    let is_new_boot = trial.is_some_and(|trial| boot_id.is_some_and(|now| trial.boot_id != now));
+    record.is_trial_disturbed |=
+        was_tried && trial.is_some() && (is_new_boot || matches!(health, Err(Unhealthy::Peer(_))));
     let retries = trial.map(|trial| trial.retries);
     // The start is recorded before the call, which may take effect as late as its deadline.
     let age = trial

@@ -225,19 +225,10 @@ pub(super) async fn observe(
             )
         }
     };
-    let trial_boot = machine
-        .status
-        .as_ref()
-        .and_then(|s| s.trial.as_ref())
-        .map(|trial| trial.boot_id.as_str());
-    let is_new_boot = trial_boot
-        .zip(boot_id)
-        .is_some_and(|(tried, now)| tried != now);
     // The end of a trial needs no exception, because no gate holds it.
     let is_safe_to_halt = !is_reverting && overwrite::overwritten(&machine).is_none();
     let readings = Readings {
         halt: halt(ctx, &cluster, &machine).filter(|_| is_safe_to_halt),
-        is_new_boot,
         repair,
         has_turn: before.is_some() && repair.is_some(),
         quorum_risk: observation.and_then(|etcd| quorum_risk(&machine, &etcd)),
