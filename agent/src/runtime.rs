@@ -14,6 +14,7 @@ pub mod lease;
 pub mod metrics;
 pub mod observations;
 pub mod replica;
+pub mod requests;
 pub mod seal;
 pub mod settings;
 pub mod table;

@@ -12,6 +12,7 @@ pub mod removal;
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
+use crate::runtime::requests::{api_of, post_params, reread};
 use crate::runtime::time;
 use ichor_api::common::set_condition;
 use ichor_api::config_patch::TalosConfigPatchStatus;
@@ -20,17 +21,9 @@ use ichor_api::operation::TalosOperationStatus;
 use ichor_api::reason::Reason;
 use ichor_api::{Condition, ConditionStatus, TalosCluster, TalosClusterStatus};
 use ichor_k8s::Namespaced;
-use kube::Client;
-use kube::api::{Api, PostParams};
 use kube::core::object::HasStatus;
+use kube::{Client, ResourceExt as _};
 use serde::Serialize;
-
-pub(crate) fn params() -> PostParams {
-    PostParams {
-        field_manager: Some(ichor_api::names::FIELD_MANAGER.into()),
-        ..PostParams::default()
-    }
-}
 
 /// A status with an `observedGeneration` field.
 pub trait ObservedGeneration {
@@ -75,17 +68,8 @@ where
         .status_mut()
         .get_or_insert_default()
         .observed_generation() = generation;
-    let meta = object.meta();
-    let api: Api<K> = Api::namespaced(
-        client.clone(),
-        meta.namespace.as_deref().unwrap_or_default(),
-    );
-    api.replace_status(
-        meta.name.as_deref().unwrap_or_default(),
-        &params(),
-        &changed,
-    )
-    .await
+    let (api, name) = (api_of(client, object), object.name_any());
+    api.replace_status(&name, &post_params(), &changed).await
 }
 
 /// Like [`write`], but leaves `observedGeneration` to the pass that updates the rest of the status.
@@ -117,11 +101,8 @@ pub async fn record_in_cluster(
         Err(error) if is_conflict(&error) => error,
         written => return Ok(written?),
     };
-    let meta = &cluster.metadata;
-    let namespace = meta.namespace.as_deref().unwrap_or_default();
-    let name = meta.name.as_deref().unwrap_or_default();
-    let current: Option<TalosCluster> = ctx.reader.get(namespace, name).await?;
-    let current = current
+    let current = reread(&ctx.reader, cluster)
+        .await?
         .filter(|current| can_retry_on(current, cluster))
         .ok_or(conflict)?;
     Ok(write(&ctx.client, &current, &change).await?)

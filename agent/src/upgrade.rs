@@ -12,12 +12,13 @@ mod stages;
 
 use ichor_api::{TalosCluster, TalosOperation, TalosOperationSpec, names};
 use kube::ResourceExt as _;
-use kube::api::{Api, PostParams};
+use kube::api::PostParams;
 use sha2::{Digest as _, Sha256};
 
 pub(crate) use self::history::hold;
 pub use self::stages::UpgradeStages;
 use crate::runtime::context::Context;
+use crate::runtime::requests::api_of;
 
 /// An operation with the agent's mark. Its name depends on the UIDs of its `predecessors`, so a
 /// lost response or a second leader creates no duplicate.
@@ -46,10 +47,7 @@ pub(crate) fn marked(
 
 /// Creates the operation, unless it exists.
 pub(crate) async fn create(ctx: &Context, operation: &TalosOperation) -> Result<(), kube::Error> {
-    let api = Api::namespaced(
-        ctx.client.clone(),
-        &operation.namespace().unwrap_or_default(),
-    );
+    let api = api_of(&ctx.client, operation);
     match api.create(&PostParams::default(), operation).await {
         Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
         created => created.map(drop),

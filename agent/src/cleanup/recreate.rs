@@ -8,13 +8,14 @@ use ichor_api::machine::MachineIdentity;
 use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_rules::taken_back::object;
 use ichor_rules::unique::{Same, recorded_by};
-use kube::api::{Api, PostParams};
+use kube::api::Api;
 
 use crate::error::PassError;
 use crate::probe::facts::TargetFact;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 use crate::runtime::failpoint;
+use crate::runtime::requests::post_params;
 use crate::status::{history, record_in_cluster, write};
 use ichor_api::machine::EntryState;
 
@@ -159,11 +160,7 @@ async fn recreate_one(
                 return Ok(true);
             }
             let api: Api<TalosMachine> = Api::namespaced(ctx.client.clone(), namespace);
-            let params = PostParams {
-                field_manager: Some(names::FIELD_MANAGER.into()),
-                ..PostParams::default()
-            };
-            match api.create(&params, &object(None, entry)).await {
+            match api.create(&post_params(), &object(None, entry)).await {
                 Ok(created) => {
                     tracing::info!(machine = entry.name, "recreated the TalosMachine");
                     failpoint::hit("taken-back-created");

@@ -25,6 +25,7 @@ use super::{changed, drive, on_error, pass, watched};
 use crate::error::PassError;
 use crate::migrate;
 use crate::runtime::context::Context;
+use crate::runtime::requests::reread;
 use crate::runtime::table::Table;
 use crate::runtime::time;
 
@@ -109,7 +110,10 @@ async fn reconcile(
     }
     let schedule = state.schedules.get(&cached.uid().unwrap_or_default());
     let mut retries = schedule.lock().await;
-    let Some(cluster) = reread(ctx, cached).await?.filter(|c| !c.is_torn_down()) else {
+    let Some(cluster) = reread(&ctx.reader, cached)
+        .await?
+        .filter(|c| !c.is_torn_down())
+    else {
         return Ok(None);
     };
     if cluster.spec.backup.is_none() {
@@ -164,10 +168,4 @@ fn time_until_due(cluster: &TalosCluster, outcome: &Outcome) -> Duration {
             .unwrap_or_default()
             .min(REFRESH)
     })
-}
-
-async fn reread(ctx: &Context, cluster: &TalosCluster) -> Result<Option<TalosCluster>, PassError> {
-    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
-    let current = ctx.reader.get::<TalosCluster>(&namespace, &name).await?;
-    Ok(current.filter(|current| current.metadata.uid == cluster.metadata.uid))
 }

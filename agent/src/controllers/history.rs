@@ -12,9 +12,9 @@ use kube::{Api, Resource as _, ResourceExt as _};
 
 use crate::migrate;
 use crate::runtime::context::{Context, in_order};
+use crate::runtime::requests::post_params;
 use crate::runtime::table::locked;
 use crate::runtime::{errors, time};
-use crate::status::params;
 
 /// How many ended operations are kept while a history cannot be written.
 const BACKLOG: usize = 20;
@@ -124,7 +124,7 @@ impl Writer {
         } else {
             let mut new = TalosHistory::new(group.name, TalosHistorySpec::default());
             new.owner_references_mut().extend(cluster.owner_ref(&()));
-            api.create(&params(), &new).await?
+            api.create(&post_params(), &new).await?
         };
         let before = stored.status.get_or_insert_default();
         let after = self.unsaved.get_or_insert_with(|| {
@@ -134,7 +134,9 @@ impl Writer {
         });
         if after != before {
             before.clone_from(after);
-            stored = api.replace_status(group.name, &params(), &stored).await?;
+            stored = api
+                .replace_status(group.name, &post_params(), &stored)
+                .await?;
         }
         (self.stored, self.unsaved) = (Some(stored), None);
         Ok(())

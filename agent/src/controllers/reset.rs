@@ -16,7 +16,7 @@ use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::restore::HeldWorkKind;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use kube::ResourceExt as _;
-use kube::api::{Api, DeleteParams, Preconditions};
+use kube::api::{DeleteParams, Preconditions};
 
 use self::decide::{Facts, Report, Step, is_marked, next};
 use crate::engine::Outcome;
@@ -25,6 +25,7 @@ use crate::procedures::remove;
 use crate::rollout;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
+use crate::runtime::requests::{api_of, reread};
 use crate::runtime::time::{deadline, elapsed};
 use crate::safeguards::mode::{self, Work};
 use crate::safeguards::restore::Hold;
@@ -42,16 +43,14 @@ pub(super) fn is_reset(operation: &TalosOperation) -> bool {
 /// Performs the next step of the reset.
 pub(super) async fn run(ctx: &Context, cached: &TalosOperation) -> Result<Outcome, PassError> {
     // The cache may not show yet that the operation has failed or was deleted.
-    let (namespace, name) = (cached.namespace().unwrap_or_default(), cached.name_any());
-    let operation = ctx.reader.get::<TalosOperation>(&namespace, &name).await?;
-    let Some(operation) = operation.filter(|found| found.uid() == cached.uid()) else {
+    let Some(operation) = reread(&ctx.reader, cached).await? else {
         return Ok(Outcome::Gone);
     };
     if operation.phase().is_over() {
         finalizers::set(&ctx.client, &operation, names::OPERATION_FINALIZER, false).await?;
         return Ok(Outcome::Done);
     }
-    match Box::pin(advance(ctx, &namespace, &operation)).await {
+    match Box::pin(advance(ctx, &operation)).await {
         Err(PassError::Write(error)) if is_conflict(&error) => Ok(poll(ctx)),
         result => result,
     }
@@ -61,14 +60,11 @@ fn poll(ctx: &Context) -> Outcome {
     Outcome::After(ctx.settings.retry.min(POLL))
 }
 
-async fn advance(
-    ctx: &Context,
-    namespace: &str,
-    operation: &TalosOperation,
-) -> Result<Outcome, PassError> {
+async fn advance(ctx: &Context, operation: &TalosOperation) -> Result<Outcome, PassError> {
     let Some(node) = &operation.spec.node else {
         return Ok(Outcome::Done);
     };
+    let namespace = operation.metadata.namespace.as_deref().unwrap_or_default();
     let (name, cluster_name) = (&node.machine_ref.name, &operation.spec.cluster_ref.name);
     let machine: Option<TalosMachine> = ctx.reader.get(namespace, name).await?;
     // Read second: a removal records its result here before the TalosMachine disappears.
@@ -116,8 +112,7 @@ async fn start(
     request: ResetRequest,
 ) -> Result<Outcome, PassError> {
     let marked = write(&ctx.client, machine, |status| status.reset = Some(request)).await?;
-    let (namespace, name) = (marked.namespace().unwrap_or_default(), marked.name_any());
-    let api: Api<TalosMachine> = Api::namespaced(ctx.client.clone(), &namespace);
+    let (api, name) = (api_of(&ctx.client, &marked), marked.name_any());
     let params = DeleteParams::default().preconditions(Preconditions {
         uid: marked.uid(),
         resource_version: marked.resource_version(),

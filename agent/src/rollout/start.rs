@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 
 use ichor_api::start::{Inputs, Start};
-use ichor_api::{TalosCluster, TalosConfigPatch, names};
+use ichor_api::{TalosCluster, TalosConfigPatch};
 use ichor_diagnosis::objects::is_active_rollout;
 use ichor_fleet::requests;
 use ichor_k8s::Namespaced;
 use ichor_k8s::reader::ReadError;
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::{ObjectMeta, Patch, PatchParams};
-use kube::{Api, ResourceExt as _};
+use kube::ResourceExt as _;
+use kube::api::ObjectMeta;
 
 use crate::error::PassError;
 use crate::runtime::context::Context;
+use crate::runtime::requests::merge;
 use crate::runtime::time;
 
 /// The marker of `object` with the versions of the Secrets, unless an input has changed.
@@ -92,15 +93,6 @@ pub async fn refresh<K: Namespaced>(
         &cluster.namespace().unwrap_or_default(),
         &cluster.name_any(),
     );
-    let mut patch = Start::patch(current.as_ref());
-    patch["metadata"]["resourceVersion"] = object.resource_version().into();
-    let params = PatchParams {
-        field_manager: Some(names::FIELD_MANAGER.into()),
-        ..PatchParams::default()
-    };
-    let api: Api<K> = Api::namespaced(ctx.client.clone(), &object.namespace().unwrap_or_default());
-    Ok(Some(
-        api.patch(&object.name_any(), &params, &Patch::Merge(patch))
-            .await?,
-    ))
+    let patch = Start::patch(current.as_ref());
+    Ok(Some(merge(&ctx.client, object, patch).await?))
 }

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ichor_api::names::FIELD_MANAGER;
 use ichor_lock::{LeaseError, LeaseKey, LeaseRecord, LeaseStore, LeaseWrite};
+use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use kube::ResourceExt as _;
-use kube::api::{Api, ApiResource, DynamicObject, ListParams, Patch, PatchParams, PostParams};
+use kube::api::{Api, ApiResource, DynamicObject, ListParams, Patch};
 use serde_json::{Value, json};
 
 use super::errors::is_not_found;
+use super::requests::{patch_params, post_params};
 use crate::runtime::time;
 
 /// The label by which the agent watches cluster lock Leases. Its value is the cluster's name,
@@ -71,13 +72,7 @@ impl KubeLease {
 
 /// `coordination.k8s.io/v1` Lease.
 pub fn resource() -> ApiResource {
-    ApiResource {
-        group: "coordination.k8s.io".into(),
-        version: "v1".into(),
-        api_version: "coordination.k8s.io/v1".into(),
-        kind: "Lease".into(),
-        plural: "leases".into(),
-    }
+    ApiResource::erase::<Lease>(&())
 }
 
 /// Reads a Lease, ignoring malformed fields.
@@ -164,13 +159,9 @@ impl LeaseStore for KubeLease {
         object.metadata.labels =
             serde_json::from_value(body["metadata"]["labels"].clone()).unwrap_or_default();
         object.data = json!({ "spec": body["spec"] });
-        let params = PostParams {
-            field_manager: Some(FIELD_MANAGER.into()),
-            ..PostParams::default()
-        };
         let made = self
             .api
-            .create(&params, &object)
+            .create(&post_params(), &object)
             .await
             .map_err(lease_error)?;
         Ok(record(&made))
@@ -182,19 +173,16 @@ impl LeaseStore for KubeLease {
         write: &LeaseWrite,
     ) -> Result<LeaseRecord, LeaseError> {
         let patch = Patch::Merge(body(write, self.cluster.as_deref(), Some(resource_version)));
-        match self.api.patch(&self.key.name, &params(), &patch).await {
+        match self
+            .api
+            .patch(&self.key.name, &patch_params(), &patch)
+            .await
+        {
             Ok(object) => Ok(record(&object)),
             // The Lease was deleted after it was read, which is a conflict.
             Err(error) if is_not_found(&error) => Err(LeaseError::Conflict),
             Err(error) => Err(lease_error(error)),
         }
-    }
-}
-
-fn params() -> PatchParams {
-    PatchParams {
-        field_manager: Some(FIELD_MANAGER.into()),
-        ..PatchParams::default()
     }
 }
 

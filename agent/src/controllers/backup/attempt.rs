@@ -24,6 +24,7 @@ use super::failure::Failure;
 use super::source::{self, Source};
 use super::status::Outcome;
 use crate::runtime::context::Context;
+use crate::runtime::requests::reread;
 use crate::runtime::time;
 use crate::safeguards::restore;
 use crate::status::events;
@@ -197,9 +198,9 @@ impl<'a> Bucket<'a> {
 
     /// The spec may have changed while the listing, other backups or the snapshot delayed the upload.
     async fn confirm_destination(&self) -> Result<(), Failure> {
-        let current = super::reread(self.ctx, self.cluster).await;
-        let current = current.map_err(|error| Failure::Unconfirmed(Box::new(error)))?;
+        let current = reread(&self.ctx.reader, self.cluster).await;
         current
+            .map_err(Failure::Unconfirmed)?
             .and_then(|cluster| cluster.spec.backup)
             .filter(|spec| spec.s3 == self.spec.s3 && spec.recipients == self.spec.recipients)
             .map(drop)
@@ -287,7 +288,7 @@ impl<'a> Bucket<'a> {
     /// may hold the only copy of the lost data.
     async fn keep(&self) -> usize {
         let namespace = self.cluster.namespace().unwrap_or_default();
-        let current = super::reread(self.ctx, self.cluster).await.ok().flatten();
+        let current = reread(&self.ctx.reader, self.cluster).await.ok().flatten();
         if current.is_none_or(|current| current.spec.backup != self.cluster.spec.backup) {
             return 0;
         }

@@ -11,7 +11,6 @@ use ichor_schedule::window::WindowError;
 use ichor_talos::CallError;
 use ichor_text::printable;
 
-use crate::error::PassError;
 use crate::runtime::credentials::CredentialsError;
 
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +47,7 @@ pub(super) enum Failure {
     )]
     DestinationChanged,
     #[error("the upload was abandoned, because spec.backup cannot be read again: {0}")]
-    Unconfirmed(Box<PassError>),
+    Unconfirmed(ReadError),
     #[error("the attempt took more than two hours")]
     TimedOut,
 }

@@ -16,6 +16,7 @@ use super::status::{self, Outcome};
 use crate::error::PassError;
 use crate::rollout;
 use crate::runtime::context::Context;
+use crate::runtime::requests::reread;
 use crate::runtime::time;
 use crate::status::write;
 
@@ -88,7 +89,7 @@ async fn attempt(
     let schedule = state.schedules.get(&cluster.uid().unwrap_or_default());
     let _bucket = schedule.lock().await;
     // The recipients may have changed while another backup ran.
-    let Some(cluster) = super::reread(ctx, &cluster).await? else {
+    let Some(cluster) = reread(&ctx.reader, &cluster).await? else {
         return Ok(Some(Outcome::Failed(Failure::NotConfigured)));
     };
     if !report(
@@ -139,14 +140,8 @@ async fn report(
     message: &str,
     backup: Option<BackupRecord>,
 ) -> Result<bool, PassError> {
-    let (namespace, name) = (
-        operation.namespace().unwrap_or_default(),
-        operation.name_any(),
-    );
-    let current = ctx.reader.get::<TalosOperation>(&namespace, &name).await?;
-    let Some(current) = current
-        .filter(|o| o.uid() == operation.uid() && !o.phase().is_over() && !o.is_being_deleted())
-    else {
+    let current = reread(&ctx.reader, operation).await?;
+    let Some(current) = current.filter(|o| !o.phase().is_over() && !o.is_being_deleted()) else {
         ctx.forget(&operation.uid().unwrap_or_default());
         return Ok(false);
     };

@@ -14,6 +14,7 @@ use super::failure::Failure;
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
+use crate::runtime::requests::reread;
 use crate::runtime::time;
 use crate::status::events;
 use crate::status::{Conditions, write};
@@ -121,7 +122,7 @@ pub(super) async fn record(
     }
     let mut conflicts = 0;
     loop {
-        let current = super::reread(ctx, used).await?;
+        let current = reread(&ctx.reader, used).await?;
         let Some(cluster) =
             current.filter(|c| c.spec.backup.is_some() && c.spec.backup == used.spec.backup)
         else {

@@ -7,11 +7,12 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_gitops::TrackingDecision;
 use ichor_gitops::tracking::{Subject, track};
 use kube::ResourceExt as _;
-use kube::api::{Api, DeleteParams, Preconditions};
+use kube::api::{DeleteParams, Preconditions};
 
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_not_found;
+use crate::runtime::requests::api_of;
 use crate::runtime::time::elapsed;
 
 /// How often an expired operation that must be kept is checked again.
@@ -39,8 +40,7 @@ pub(super) async fn expire(
     if may_be_recreated(ctx, operation).await || is_needed(ctx, operation).await? {
         return Ok(Some(RECHECK));
     }
-    let namespace = operation.namespace().unwrap_or_default();
-    let api: Api<TalosOperation> = Api::namespaced(ctx.client.clone(), &namespace);
+    let api = api_of(&ctx.client, operation);
     // The cached operation may lack the labels of a new owner.
     let params = DeleteParams::default().preconditions(Preconditions {
         uid: meta.uid.clone(),
