@@ -17,8 +17,7 @@ use crate::engine::handover::hand_over_intents;
 use crate::engine::lock::hand_over;
 use crate::run::RunError;
 use crate::runtime::context::Context;
-use crate::runtime::election::{self, Election};
-use crate::runtime::lease::KubeLease;
+use crate::runtime::election::Election;
 use crate::runtime::replica::Replica;
 
 /// How long running reconciles may take to finish after the term ends. Canceled work resumes from
@@ -33,25 +32,10 @@ pub async fn lead(
     elects: bool,
     stop: &CancellationToken,
 ) -> Result<(), RunError> {
-    let Replica {
-        instance,
-        settings,
-        election_client: client,
-        clock,
-        metrics,
-        ..
-    } = replica;
+    let (settings, metrics) = (&replica.settings, &replica.metrics);
     let mut makes_way = false;
     while !stop.is_cancelled() {
-        let lease = KubeLease::election(client.clone(), &instance.pod_namespace, election::LEASE);
-        let mut election = Election::new(
-            lease,
-            &instance.pod_uid,
-            settings.election_duration,
-            settings.election_renew,
-            clock.clone(),
-        )
-        .reporting(metrics.etcd_full.clone());
+        let mut election = Election::new(replica);
         let campaign = async {
             if makes_way {
                 // Give the other replicas time to acquire the Lease.

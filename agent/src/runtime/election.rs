@@ -13,6 +13,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use tokio_util::sync::CancellationToken;
 
 use crate::runtime::lease::KubeLease;
+use crate::runtime::replica::Replica;
 
 /// Name of the agent's election Lease.
 pub const LEASE: &str = "ichor-agent";
@@ -25,33 +26,23 @@ pub struct Election {
     renew: Duration,
     clock: Arc<dyn Clock>,
     seen: Option<Observation>,
+    /// Reports whether etcd rejects the writes for lack of space. No status can say that.
     etcd_full: Gauge,
 }
 
 impl Election {
-    /// Creates an election with `me` as the candidate's identity.
-    pub fn new(
-        lease: KubeLease,
-        me: &str,
-        duration: Duration,
-        renew: Duration,
-        clock: Arc<dyn Clock>,
-    ) -> Self {
+    /// Creates an election with the UID of the replica's pod as the candidate's identity.
+    pub fn new(replica: &Replica) -> Self {
+        let client = replica.election_client.clone();
         Self {
-            lease,
-            me: me.to_owned(),
-            duration,
-            renew,
-            clock,
+            lease: KubeLease::election(client, &replica.instance.pod_namespace, LEASE),
+            me: replica.instance.pod_uid.clone(),
+            duration: replica.settings.election_duration,
+            renew: replica.settings.election_renew,
+            clock: replica.clock.clone(),
             seen: None,
-            etcd_full: Gauge::default(),
+            etcd_full: replica.metrics.etcd_full.clone(),
         }
-    }
-
-    /// Reports in `etcd_full` whether etcd rejects the writes for lack of space. No status can say that.
-    #[must_use]
-    pub fn reporting(self, etcd_full: Gauge) -> Self {
-        Self { etcd_full, ..self }
     }
 
     fn note(&self, result: Result<bool, LeaseError>) -> Result<bool, LeaseError> {
