@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures::future::{self, BoxFuture};
 use futures::stream::BoxStream;
-use futures::{FutureExt, Stream, StreamExt};
+use futures::{FutureExt, StreamExt};
 use ichor_api::machine::TalosMachineStatus;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_k8s::Object;
@@ -28,7 +28,7 @@ use ichor_lock::LeaseKey;
 use kube::api::{Api, DynamicObject};
 use kube::core::PartialObjectMeta;
 use kube::runtime::controller::{self, Action, Config, Controller};
-use kube::runtime::reflector::{self, ObjectRef, Store};
+use kube::runtime::reflector::{self, Store};
 use kube::runtime::{PredicateConfig, WatchStreamExt, watcher};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
@@ -45,13 +45,11 @@ const CONCURRENCY: u16 = 64;
 /// Another replica or connection may succeed.
 const LISTED_WITHIN: Duration = Duration::from_secs(60);
 
-pub(crate) type Ended = Result<Action, PassError>;
-
 /// Runs one reconcile. A panic becomes an error and does not affect other objects.
 pub(crate) fn pass(
     ctx: Arc<Context>,
     work: impl Future<Output = Result<Option<Duration>, PassError>> + Send + 'static,
-) -> BoxFuture<'static, Ended> {
+) -> BoxFuture<'static, Result<Action, PassError>> {
     Box::pin(async move {
         let ended = AssertUnwindSafe(work).catch_unwind().await;
         // kube collects the reconciles that have returned in a random order. Returning one at a
@@ -63,36 +61,32 @@ pub(crate) fn pass(
     })
 }
 
-fn reconcile_machine(
+async fn reconcile_machine(
     machine: Arc<TalosMachine>,
     ctx: Arc<Context>,
     state: Arc<machine::State>,
-) -> BoxFuture<'static, Ended> {
-    pass(ctx.clone(), async move {
-        // Allocate the large future only when its turn has come.
-        let work = async { Box::pin(machine::reconcile(&ctx, &state, &machine)).await };
-        state.pacing.run(work).await
-    })
+) -> Result<Option<Duration>, PassError> {
+    // Allocate the large future only when its turn has come.
+    let work = async { Box::pin(machine::reconcile(&ctx, &state, &machine)).await };
+    state.pacing.run(work).await
 }
 
-fn reconcile_cluster(
+async fn reconcile_cluster(
     cluster: Arc<TalosCluster>,
     ctx: Arc<Context>,
     state: Arc<cluster::State>,
-) -> BoxFuture<'static, Ended> {
-    pass(ctx.clone(), async move {
-        let result = cluster::reconcile(&ctx, &state, &cluster).await;
-        if let (Err(_), Some(namespace), Some(name)) =
-            (&result, &cluster.metadata.namespace, &cluster.metadata.name)
-        {
-            // Otherwise the retry would be postponed until the next regular check.
-            ctx.wake_cluster(namespace, name);
-        }
-        result
-    })
+) -> Result<Option<Duration>, PassError> {
+    let result = cluster::reconcile(&ctx, &state, &cluster).await;
+    if let (Err(_), Some(namespace), Some(name)) =
+        (&result, &cluster.metadata.namespace, &cluster.metadata.name)
+    {
+        // Otherwise the retry would be postponed until the next regular check.
+        ctx.wake_cluster(namespace, name);
+    }
+    result
 }
 
-pub(crate) fn on_error<K: kube::Resource<DynamicType = ()>>(
+fn on_error<K: kube::Resource<DynamicType = ()>>(
     object: Arc<K>,
     error: &PassError,
     ctx: Arc<Context>,
@@ -185,12 +179,21 @@ pub(crate) fn watched<K: Object>(
 
 /// Drives a controller of `K` and logs its watch errors. If the controller stops unexpectedly, the
 /// leadership term ends, so that a leader is never idle.
-pub(crate) async fn drive<K: kube::Resource<DynamicType = ()>, T>(
+async fn drive<K: Object, F>(
     ctx: &Context,
-    passes: impl Stream<Item = Result<(ObjectRef<K>, T), controller::Error<PassError, watcher::Error>>>,
-) {
+    controller: Controller<K>,
+    reconcile: impl Fn(Arc<K>, Arc<Context>) -> F,
+) where
+    F: Future<Output = Result<Option<Duration>, PassError>> + Send + 'static,
+{
     let kind = K::kind(&());
-    passes
+    controller
+        .graceful_shutdown_on(ctx.stopping.clone().cancelled_owned())
+        .run(
+            move |object, ctx: Arc<Context>| pass(ctx.clone(), reconcile(object, ctx)),
+            on_error::<K>,
+            Arc::new(ctx.clone()),
+        )
         .for_each(async |ended| match ended {
             Err(controller::Error::QueueError(error)) => {
                 tracing::warn!(%kind, error = errors::chain(&error), "failed to list or watch; retrying");
@@ -224,11 +227,10 @@ async fn until_listed(ctx: &Context, machines: Store<TalosMachine>, clusters: St
 
 /// Runs until `ctx.stopping` is set and all running reconciles have finished.
 pub async fn run(ctx: Context, wakes: Wakes, holders: Holders) {
-    let shared = Arc::new(ctx.clone());
     let (machines, stream) = watched::<TalosMachine>(&ctx, machine_changed);
     let _ = ctx.cache.machines.set(machines.clone());
     let state = Arc::new(machine::State::new(&ctx, holders.clone()));
-    let machine_passes = Controller::for_stream(stream, machines.clone())
+    let machine_controller = Controller::for_stream(stream, machines.clone())
         .with_config(Config::default().concurrency(CONCURRENCY))
         .watches(
             Api::<PartialObjectMeta<TalosCluster>>::all(ctx.client.clone()),
@@ -246,36 +248,26 @@ pub async fn run(ctx: Context, wakes: Wakes, holders: Holders) {
                 }
             },
         )
-        .reconcile_on(UnboundedReceiverStream::new(wakes.machines))
-        .graceful_shutdown_on(ctx.stopping.clone().cancelled_owned())
-        .run(
-            move |machine, ctx| reconcile_machine(machine, ctx, Arc::clone(&state)),
-            on_error,
-            shared.clone(),
-        );
+        .reconcile_on(UnboundedReceiverStream::new(wakes.machines));
+    let machine_pass = move |machine, ctx| reconcile_machine(machine, ctx, Arc::clone(&state));
     let (clusters, stream) = watched::<TalosCluster>(&ctx, |cluster| changed(cluster, None));
     let _ = ctx.cache.clusters.set(clusters.clone());
     let stopping = ctx.stopping.clone();
     let objects = &ctx.metrics.objects;
     objects.watch(Arc::clone(&ctx.cache), stopping);
     let state = Arc::new(cluster::State::new(&ctx, holders.clone()));
-    let cluster_passes = Controller::for_stream(stream, clusters.clone())
+    let cluster_controller = Controller::for_stream(stream, clusters.clone())
         .with_config(Config::default().concurrency(CONCURRENCY))
-        .reconcile_on(UnboundedReceiverStream::new(wakes.clusters))
-        .graceful_shutdown_on(ctx.stopping.clone().cancelled_owned())
-        .run(
-            move |cluster, ctx| reconcile_cluster(cluster, ctx, Arc::clone(&state)),
-            on_error,
-            shared,
-        );
+        .reconcile_on(UnboundedReceiverStream::new(wakes.clusters));
+    let cluster_pass = move |cluster, ctx| reconcile_cluster(cluster, ctx, Arc::clone(&state));
     let backups = backup::State::new(&ctx);
     let operations = operation::State {
         rollouts: holders.operations,
         backups: backups.clone(),
     };
     tokio::join!(
-        drive::<TalosMachine, _>(&ctx, machine_passes),
-        drive::<TalosCluster, _>(&ctx, cluster_passes),
+        drive(&ctx, machine_controller, machine_pass),
+        drive(&ctx, cluster_controller, cluster_pass),
         until_listed(&ctx, machines, clusters),
         watch_locks(ctx.clone()),
         operation::run(ctx.clone(), operations, wakes.operations),

@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 use self::attempt::{Bucket, Request};
 use self::failure::Failure;
 use self::status::Outcome;
-use super::{changed, drive, on_error, pass, watched};
+use super::{changed, drive, watched};
 use crate::error::PassError;
 use crate::migrate;
 use crate::runtime::context::Context;
@@ -73,23 +73,17 @@ impl Retries {
 /// Runs the schedules for one term of leadership.
 pub(super) async fn run(ctx: Context, state: State) {
     let (store, stream) = watched::<TalosCluster>(&ctx, |cluster| changed(cluster, None));
-    let passes = Controller::for_stream(stream, store)
-        .graceful_shutdown_on(ctx.stopping.clone().cancelled_owned())
-        .run(
-            |cluster, ctx| {
-                let state = state.clone();
-                pass(ctx.clone(), async move {
-                    let work = Box::pin(reconcile(&ctx, &state, &cluster));
-                    ctx.stopping
-                        .run_until_cancelled(work)
-                        .await
-                        .unwrap_or(Ok(None))
-                })
-            },
-            on_error::<TalosCluster>,
-            Arc::new(ctx.clone()),
-        );
-    drive::<TalosCluster, _>(&ctx, passes).await;
+    let pass = |cluster: Arc<TalosCluster>, ctx: Arc<Context>| {
+        let state = state.clone();
+        async move {
+            let work = Box::pin(reconcile(&ctx, &state, &cluster));
+            ctx.stopping
+                .run_until_cancelled(work)
+                .await
+                .unwrap_or(Ok(None))
+        }
+    };
+    drive(&ctx, Controller::for_stream(stream, store), pass).await;
 }
 
 async fn reconcile(

@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::runtime::controller::Controller;
 
 use self::admission::Verdict;
-use super::{changed, drive, on_error, pass, reset, watched};
+use super::{changed, drive, reset, watched};
 use crate::engine::Outcome;
 use crate::error::PassError;
 use crate::migrate;
@@ -162,13 +162,8 @@ pub async fn run(
         changed(operation, admission.map(|_| "admitted"))
     });
     let _ = ctx.cache.operations.set(store.clone());
-    let passes = Controller::for_stream(stream, store)
-        .reconcile_on(tokio_stream::wrappers::UnboundedReceiverStream::new(wakes))
-        .graceful_shutdown_on(ctx.stopping.clone().cancelled_owned())
-        .run(
-            |operation, ctx| pass(ctx.clone(), reconcile(operation, ctx, state.clone())),
-            on_error::<TalosOperation>,
-            Arc::new(ctx.clone()),
-        );
-    drive::<TalosOperation, _>(&ctx, passes).await;
+    let controller = Controller::for_stream(stream, store)
+        .reconcile_on(tokio_stream::wrappers::UnboundedReceiverStream::new(wakes));
+    let pass = |operation, ctx| reconcile(operation, ctx, state.clone());
+    drive(&ctx, controller, pass).await;
 }
