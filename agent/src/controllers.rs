@@ -25,6 +25,7 @@ use ichor_api::{TalosCluster, TalosMachine};
 use ichor_k8s::Object;
 use ichor_k8s::decode::Checked;
 use ichor_lock::LeaseKey;
+use kube::ResourceExt as _;
 use kube::api::{Api, DynamicObject};
 use kube::core::PartialObjectMeta;
 use kube::runtime::controller::{self, Action, Config, Controller};
@@ -304,30 +305,18 @@ async fn watch_locks(ctx: Context) {
             None => return,
         };
         let namespace = object.metadata.namespace.clone().unwrap_or_default();
-        let name = object.metadata.name.clone().unwrap_or_default();
-        let record = lease::record(&object);
-        ctx.locks.observe(
-            &LeaseKey::new(&namespace, &name),
-            if gone { None } else { Some(&record) },
-        );
-        let holder = if gone {
-            None
-        } else {
-            record.held_by().map(str::to_owned)
-        };
-        let Some(cluster) = object
-            .metadata
-            .labels
-            .as_ref()
-            .and_then(|l| l.get(LOCK_LABEL))
-        else {
+        let key = LeaseKey::new(&namespace, object.name_any());
+        let record = (!gone).then(|| lease::record(&object));
+        ctx.locks.observe(&key, record.as_ref());
+        let holder = record.and_then(|record| record.held_by().map(str::to_owned));
+        let Some(cluster) = object.labels().get(LOCK_LABEL) else {
             continue;
         };
         if holder.is_none() {
             activity::wake_removals(&ctx, &namespace, cluster);
             ctx.wake_waiters(&namespace, cluster);
         }
-        let before = holders.insert(LeaseKey::new(&namespace, &name), holder.clone());
+        let before = holders.insert(key, holder.clone());
         if before != Some(holder) {
             // The TalosCluster's status reports the lock holder.
             ctx.wake_cluster(&namespace, cluster);
