@@ -5,18 +5,12 @@ mod objects;
 
 use std::sync::Arc;
 
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use self::objects::Objects;
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct ReasonLabel {
-    reason: String,
-}
 
 /// Counters and gauges of the agent.
 #[derive(Debug, Default)]
@@ -31,7 +25,7 @@ pub struct Metrics {
     pub leader: Gauge,
     pub etcd_full: Gauge,
     pub objects: Arc<Objects>,
-    standstills: Family<ReasonLabel, Counter>,
+    standstills: Family<[(&'static str, String); 1], Counter>,
 }
 
 impl Metrics {
@@ -88,10 +82,7 @@ impl Metrics {
 
     /// Counts a pass that found a removal blocked.
     pub fn count_blocked(&self, reason: &str) {
-        self.standstills
-            .get_or_create(&ReasonLabel {
-                reason: reason.to_owned(),
-            })
-            .inc();
+        let labels = [("reason", reason.to_owned())];
+        self.standstills.get_or_create(&labels).inc();
     }
 }

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::sync::PoisonError;
 
+use ichor_api::history::ChangeRecord;
 use ichor_api::upgrade::Component;
 use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::change::{Change, title};
@@ -20,8 +21,6 @@ use crate::runtime::context::{Cache, in_order};
 use crate::runtime::table::locked;
 use crate::runtime::time;
 
-const HELP: &str = "1 for each finding of kubectl ichor why that needs action; otherwise absent";
-
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, cache: &Cache) -> fmt::Result {
     let clusters = in_order(&cache.clusters);
     let machines = in_order(&cache.machines);
@@ -35,79 +34,65 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, cache: &Cache) -> fmt:
         None,
     );
 
-    let gauges = Family::<[(&str, String); 5], Gauge>::default();
     for group in &mut groups {
         group.patches = &patches;
-        let all = findings::all(group, Clock::relative(time::now()));
-        for finding in all.into_iter().filter(|f| f.needs_action(group)) {
-            let labels = [
-                ("namespace", group.namespace.to_owned()),
-                ("cluster", group.name.to_owned()),
-                ("kind", finding.subject.kind().to_owned()),
-                ("name", finding.name),
-                ("reason", finding.wait.reason.to_string()),
-            ];
-            gauges.get_or_create(&labels).set(1);
-        }
     }
-    gauges.encode(encoder.encode_descriptor(
-        "needs_action",
-        HELP,
-        None,
-        gauges.metric_type(),
-    )?)?;
     for (name, help, read) in OF_GROUPS {
-        let gauges = Family::<Labels, Gauge>::default();
-        for group in &groups {
-            for (own, value) in read(group) {
-                let cluster = vec![
-                    ("namespace", group.namespace.to_owned()),
-                    ("cluster", group.name.to_owned()),
-                ];
-                gauges.get_or_create(&[cluster, own].concat()).set(value);
-            }
-        }
-        gauges.encode(encoder.encode_descriptor(name, help, None, gauges.metric_type())?)?;
+        encode_gauge(encoder, (name, help), &groups, read)?;
     }
-    encode_finished(encoder, cache, &groups)
+    let all = locked(&cache.finished_changes);
+    encode_gauge(encoder, FINISHED, &groups, |group| {
+        let changes = group.cluster.and_then(|c| all.get(&c.metadata.uid));
+        changes.into_iter().flatten().rev().map(finished).collect()
+    })
 }
 
-fn encode_finished(
+/// Encodes the values of all `groups`, with the labels of their clusters.
+fn encode_gauge(
     encoder: &mut DescriptorEncoder<'_>,
-    cache: &Cache,
+    (name, help): (&str, &str),
     groups: &[Group<'_>],
+    read: impl Fn(&Group<'_>) -> Vec<(Labels, i64)>,
 ) -> fmt::Result {
-    let (finished, gauges) = (
-        locked(&cache.finished_changes),
-        Family::<Labels, Gauge>::default(),
-    );
+    let gauges = Family::<Labels, Gauge>::default();
     for group in groups {
-        let changes = group.cluster.and_then(|c| finished.get(&c.metadata.uid));
-        for change in changes.into_iter().flatten().rev() {
-            let labels = vec![
+        for (labels, value) in read(group) {
+            let cluster = vec![
                 ("namespace", group.namespace.to_owned()),
                 ("cluster", group.name.to_owned()),
-                ("type", change.type_.to_string()),
-                // The encoder does not escape label values.
-                ("change", title(change).replace(['"', '\\', '\n'], " ")),
-                (
-                    "result",
-                    change.result.map(|r| r.to_string()).unwrap_or_default(),
-                ),
             ];
-            let end = change.finished_at.as_ref().map_or(0, |at| at.0.as_second());
-            gauges.get_or_create(&labels).set(end);
+            gauges.get_or_create(&[cluster, labels].concat()).set(value);
         }
     }
-    let name = "change_finished_timestamp_seconds";
-    let help = "Unix time at which each of the cluster's last ten changes ended, with its title and result as in kubectl ichor history";
     gauges.encode(encoder.encode_descriptor(name, help, None, gauges.metric_type())?)
+}
+
+const FINISHED: (&str, &str) = (
+    "change_finished_timestamp_seconds",
+    "Unix time at which each of the cluster's last ten changes ended, with its title and result as in kubectl ichor history",
+);
+
+fn finished(change: &ChangeRecord) -> (Labels, i64) {
+    let result = change.result.map(|r| r.to_string()).unwrap_or_default();
+    let labels = vec![
+        ("type", change.type_.to_string()),
+        // The encoder does not escape label values.
+        ("change", title(change).replace(['"', '\\', '\n'], " ")),
+        ("result", result),
+    ];
+    let end = change.finished_at.as_ref().map_or(0, |at| at.0.as_second());
+    (labels, end)
 }
 
 type Labels = Vec<(&'static str, String)>;
 type OfGroup = fn(&Group<'_>) -> Vec<(Labels, i64)>;
 
-const OF_GROUPS: [(&str, &str, OfGroup); 4] = [
+const OF_GROUPS: [(&str, &str, OfGroup); 5] = [
+    (
+        "needs_action",
+        "1 for each finding of kubectl ichor why that needs action; otherwise absent",
+        needing_action,
+    ),
     (
         "machines_by_version",
         "Machines that run a version of Talos or of the kubelet",
@@ -129,6 +114,19 @@ const OF_GROUPS: [(&str, &str, OfGroup); 4] = [
         restarting,
     ),
 ];
+
+fn needing_action(group: &Group<'_>) -> Vec<(Labels, i64)> {
+    let all = findings::all(group, Clock::relative(time::now())).into_iter();
+    let labeled = all.filter(|f| f.needs_action(group)).map(|finding| {
+        let labels = vec![
+            ("kind", finding.subject.kind().to_owned()),
+            ("name", finding.name),
+            ("reason", finding.wait.reason.to_string()),
+        ];
+        (labels, 1)
+    });
+    labeled.collect()
+}
 
 fn versions(group: &Group<'_>) -> Vec<(Labels, i64)> {
     let of = |component: Component| {

@@ -10,7 +10,7 @@ use crate::runtime::time;
 use ichor_api::cluster::{EtcdDatabase, OverrideRecord, TalosClusterStatus};
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{CONFIG_APPLIED, HEALTHY, REMOVAL, RESTORED, UP_TO_DATE};
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_api::{Condition, ConditionStatus, TalosCluster, TalosMachine};
 use jiff::SignedDuration;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
@@ -22,6 +22,18 @@ type Label = (&'static str, String);
 /// A value, and an optional label in addition to those of its object.
 type Reading = (i64, Option<Label>);
 
+/// The time of the condition's last transition, with its reason.
+fn since(condition: &Condition) -> Reading {
+    let reason = Some(("reason", condition.reason.to_string()));
+    (condition.last_transition_time.0.as_second(), reason)
+}
+
+/// Whether the condition is True, with its reason.
+fn is_true(condition: &Condition) -> Reading {
+    let reason = Some(("reason", condition.reason.to_string()));
+    ((condition.status == ConditionStatus::True).into(), reason)
+}
+
 const STANDING: (&str, &str) = (
     "removal_standing_still_since_timestamp_seconds",
     "Unix time at which the removal of a machine became blocked",
@@ -30,8 +42,7 @@ const STANDING: (&str, &str) = (
 fn standing(machine: &TalosMachine) -> Option<Reading> {
     let removal = machine.condition(REMOVAL)?;
     let stands = machine.is_being_deleted() && removal.status == ConditionStatus::False;
-    let reason = Some(("reason", removal.reason.to_string()));
-    stands.then(|| (removal.last_transition_time.0.as_second(), reason))
+    stands.then(|| since(removal))
 }
 
 const CONFIGURATION: (&str, &str) = (
@@ -40,10 +51,8 @@ const CONFIGURATION: (&str, &str) = (
 );
 
 fn unconfigured(machine: &TalosMachine) -> Option<Reading> {
-    let told = machine.condition(CONFIG_APPLIED)?;
-    let is_stopped = told.reason.is_obstacle();
-    let reason = Some(("reason", told.reason.to_string()));
-    is_stopped.then(|| (told.last_transition_time.0.as_second(), reason))
+    let applied = machine.condition(CONFIG_APPLIED)?;
+    applied.reason.is_obstacle().then(|| since(applied))
 }
 
 type OfCluster = fn(&TalosClusterStatus) -> Option<Reading>;
@@ -52,24 +61,15 @@ const OF_CLUSTERS: [(&str, &str, OfCluster); 8] = [
     (
         "cluster_healthy",
         "1 if the TalosCluster is healthy, otherwise 0",
-        |status| {
-            let condition = find_condition(&status.conditions, HEALTHY)?;
-            let healthy = condition.status == ConditionStatus::True;
-            Some((
-                healthy.into(),
-                Some(("reason", condition.reason.to_string())),
-            ))
-        },
+        |status| find_condition(&status.conditions, HEALTHY).map(is_true),
     ),
     (
         "restore_hold_since_timestamp_seconds",
         "Unix time at which the agent suspended all machine operations because etcd may have been restored; absent without a hold",
         |status| {
             let condition = find_condition(&status.conditions, RESTORED)?;
-            let since = condition.last_transition_time.0.as_second();
-            let reason = Some(("reason", condition.reason.to_string()));
             // Work is also held while the condition is Unknown.
-            (condition.status != ConditionStatus::False).then_some((since, reason))
+            (condition.status != ConditionStatus::False).then(|| since(condition))
         },
     ),
     ("etcd_voters", "Voting etcd members", |status| {
@@ -118,24 +118,14 @@ const OF_UPGRADES: [(&str, &str, OfCluster); 4] = [
     (
         "cluster_up_to_date",
         "1 if every machine runs the requested versions, otherwise 0; absent if the spec requests none",
-        |status| {
-            let condition = find_condition(&status.conditions, UP_TO_DATE)?;
-            Some((
-                (condition.status == ConditionStatus::True).into(),
-                Some(("reason", condition.reason.to_string())),
-            ))
-        },
+        |status| find_condition(&status.conditions, UP_TO_DATE).map(is_true),
     ),
     (
         "upgrade_stopped_since_timestamp_seconds",
         "Unix time at which an upgrade began to need attention",
         |status| {
-            let condition = find_condition(&status.conditions, UP_TO_DATE)
-                .filter(|c| c.reason.is_obstacle())?;
-            Some((
-                condition.last_transition_time.0.as_second(),
-                Some(("reason", condition.reason.to_string())),
-            ))
+            let condition = find_condition(&status.conditions, UP_TO_DATE)?;
+            condition.reason.is_obstacle().then(|| since(condition))
         },
     ),
     (
