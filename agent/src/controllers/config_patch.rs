@@ -9,7 +9,7 @@ mod reporter;
 mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use futures::StreamExt;
 use ichor_api::TalosConfigPatch;
@@ -31,8 +31,7 @@ use crate::runtime::urgency::has_settled;
 
 fn keep_blocked<'a>(ctx: &Context, all: impl Iterator<Item = &'a TalosConfigPatch>) {
     let blocked = all.filter(|p| problem(p).is_some()).cloned().collect();
-    let kept = &ctx.cache.blocked_patches;
-    *kept.write().unwrap_or_else(PoisonError::into_inner) = blocked;
+    *locked(&ctx.cache.blocked_patches) = blocked;
 }
 
 /// Watches patches for one term of leadership.
@@ -212,10 +211,7 @@ fn keep(ctx: &Context, all: Vec<ParsedPatch>) {
             ctx.patch_changes().note(&new.patch, ctx.clock.now());
         }
     }
-    *ctx.cache
-        .patches
-        .write()
-        .unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(all));
+    *locked(&ctx.cache.patches) = Some(Arc::new(all));
 }
 
 /// Parses the patches again if they depend on Secrets or TalosClusters, which are not watched here.

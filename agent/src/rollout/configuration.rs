@@ -256,10 +256,8 @@ fn pending_changes(
 /// Wakes the machines of `cluster` that have waited longest and may start now.
 fn wake_queue(ctx: &Context, matches: &Table<LastMatch>, namespace: &str, cluster: &str) {
     let mut queue = Vec::new();
-    for machine in ctx.watched() {
-        if machine.metadata.namespace.as_deref() == Some(namespace)
-            && machine.spec.cluster_ref.name == cluster
-            && machine.is(READY)
+    for machine in ctx.watched_of(namespace, cluster) {
+        if machine.is(READY)
             && let Some(applied) = machine.condition(CONFIG_APPLIED)
             && applied.reason == ConfigurationReason::Waiting
         {

@@ -4,7 +4,7 @@
 //! the API server, or compares the cached versions with it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use futures::FutureExt as _;
 use ichor_api::history::ChangeRecord;
@@ -17,6 +17,7 @@ use ichor_rules::unique;
 use kube::runtime::reflector::{ObjectRef, Store};
 
 use super::Context;
+use crate::runtime::table::locked;
 use crate::runtime::urgency::PatchChanges;
 
 /// Each controller fills in the field for its kind.
@@ -26,16 +27,16 @@ pub struct Cache {
     pub clusters: OnceLock<Store<TalosCluster>>,
     pub operations: OnceLock<Store<TalosOperation>>,
     /// `None` until the patches have been listed.
-    pub patches: RwLock<Option<Arc<Vec<ParsedPatch>>>>,
+    pub patches: Mutex<Option<Arc<Vec<ParsedPatch>>>>,
     /// The patches that the diagnosis reports. Unlike `patches`, these always have their status.
-    pub blocked_patches: RwLock<Vec<TalosConfigPatch>>,
-    pub patch_changes: std::sync::Mutex<PatchChanges>,
+    pub blocked_patches: Mutex<Vec<TalosConfigPatch>>,
+    pub patch_changes: Mutex<PatchChanges>,
     /// The progress of all patches, for the history. `None` until the patches have been listed.
-    pub patch_summaries: std::sync::Mutex<Option<Arc<Vec<PatchSummary>>>>,
+    pub patch_summaries: Mutex<Option<Arc<Vec<PatchSummary>>>>,
     /// The operations that have just ended. They may be deleted before the history is next written.
-    pub ended_operations: std::sync::Mutex<Vec<Arc<TalosOperation>>>,
+    pub ended_operations: Mutex<Vec<Arc<TalosOperation>>>,
     /// The changes that each cluster has finished last, by the cluster's UID.
-    pub finished_changes: std::sync::Mutex<BTreeMap<Option<String>, Vec<ChangeRecord>>>,
+    pub finished_changes: Mutex<BTreeMap<Option<String>, Vec<ChangeRecord>>>,
 }
 
 /// The objects of a cache, in the order of a list from the API server.
@@ -50,11 +51,8 @@ pub fn in_order<K: Object>(store: &OnceLock<Store<K>>) -> Vec<Arc<K>> {
 
 impl Context {
     /// When the cached patches last changed.
-    pub fn patch_changes(&self) -> std::sync::MutexGuard<'_, PatchChanges> {
-        self.cache
-            .patch_changes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    pub fn patch_changes(&self) -> MutexGuard<'_, PatchChanges> {
+        locked(&self.cache.patch_changes)
     }
 
     /// The cached machines of every cluster.
@@ -105,12 +103,7 @@ impl Context {
 
     /// The cached patches of every cluster.
     pub fn patches(&self) -> Option<Arc<Vec<ParsedPatch>>> {
-        let patches = self
-            .cache
-            .patches
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
-        patches.clone()
+        locked(&self.cache.patches).clone()
     }
 
     /// The cached operations of one cluster.

@@ -128,11 +128,8 @@ impl Context {
     }
 
     pub fn wake_all(&self, namespace: &str, cluster: &str, which: impl Fn(&TalosMachine) -> bool) {
-        for machine in self.watched() {
-            if machine.metadata.namespace.as_deref() == Some(namespace)
-                && machine.spec.cluster_ref.name == cluster
-                && which(&machine)
-            {
+        for machine in self.watched_of(namespace, cluster) {
+            if which(&machine) {
                 self.wake(&machine);
             }
         }

@@ -2,7 +2,6 @@
 //! restarts and window that `kubectl ichor status` shows.
 
 use std::fmt;
-use std::sync::PoisonError;
 
 use ichor_api::history::ChangeRecord;
 use ichor_api::upgrade::Component;
@@ -25,8 +24,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, cache: &Cache) -> fmt:
     let clusters = in_order(&cache.clusters);
     let machines = in_order(&cache.machines);
     let operations = in_order(&cache.operations);
-    let patches = cache.blocked_patches.read();
-    let patches = patches.unwrap_or_else(PoisonError::into_inner).clone();
+    let patches = locked(&cache.blocked_patches).clone();
     let mut groups = group_all(
         clusters.iter().map(AsRef::as_ref),
         machines.iter().map(AsRef::as_ref),
