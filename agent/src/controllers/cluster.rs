@@ -311,41 +311,20 @@ fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
     let (healthy, reason, message) = health(status, facts, members);
     let all = &mut status.conditions;
     Conditions(all, generation).set(HEALTHY, healthy, reason, &message);
-    let (ready, reason, message) = if let Some(why) = facts.credentials {
-        (
-            ConditionStatus::False,
-            ClusterReason::CredentialsInvalid,
-            why.to_owned(),
-        )
+    let (reason, message) = if let Some(why) = facts.credentials {
+        (ClusterReason::CredentialsInvalid, why.to_owned())
     } else if control_planes.is_empty() {
-        (
-            ConditionStatus::False,
-            ClusterReason::NoMachines,
-            "no control plane is approved yet".to_owned(),
-        )
+        let message = "no control plane is approved yet";
+        (ClusterReason::NoMachines, message.to_owned())
     } else if let Some(split) = facts.split().filter(|split| split.trusted().is_empty()) {
-        (
-            ConditionStatus::False,
-            ClusterReason::MultipleEtcdClusters,
-            split.to_string(),
-        )
+        (ClusterReason::MultipleEtcdClusters, split.to_string())
     } else if members.is_none() {
-        (
-            ConditionStatus::False,
-            without_list(facts.observation),
-            status
-                .etcd
-                .as_ref()
-                .map(|e| e.message.clone())
-                .unwrap_or_default(),
-        )
+        without_list(status, facts.observation)
     } else {
-        (
-            ConditionStatus::True,
-            ClusterReason::AllHealthy,
-            "etcd is reachable and has a leader".to_owned(),
-        )
+        let message = "etcd is reachable and has a leader";
+        (ClusterReason::AllHealthy, message.to_owned())
     };
+    let ready = (reason == ClusterReason::AllHealthy).into();
     let all = &mut status.conditions;
     Conditions(all, generation).set(READY, ready, reason, &message);
 }
@@ -462,15 +441,20 @@ fn lock_status(lease: &LeaseRecord, cluster: &TalosCluster) -> Option<LockStatus
     })
 }
 
-/// The reason to report when etcd's members cannot be listed.
-fn without_list(observation: Option<&Observation>) -> ClusterReason {
-    match observation.map(|o| &o.live) {
+/// The reason and the message to report when etcd's members cannot be listed.
+fn without_list(
+    status: &TalosClusterStatus,
+    observation: Option<&Observation>,
+) -> (ClusterReason, String) {
+    let reason = match observation.map(|o| &o.live) {
         Some(LiveEtcd::NoList {
             no_leader_for_long: true,
             ..
         }) => ClusterReason::QuorumLost,
         _ => ClusterReason::EtcdUnreachable,
-    }
+    };
+    let message = status.etcd.as_ref().map(|etcd| etcd.message.clone());
+    (reason, message.unwrap_or_default())
 }
 
 fn health(
@@ -498,24 +482,12 @@ fn health(
         );
     }
     let Some(members) = members else {
-        if facts.credentials.is_some() || facts.observation.is_none() {
-            return (
-                ConditionStatus::Unknown,
-                ClusterReason::CredentialsInvalid,
-                facts
-                    .credentials
-                    .unwrap_or("etcd was not queried")
-                    .to_owned(),
-            );
+        if let Some(why) = facts.credentials {
+            let reason = ClusterReason::CredentialsInvalid;
+            return (ConditionStatus::Unknown, reason, why.to_owned());
         }
-        return bad(
-            without_list(facts.observation),
-            status
-                .etcd
-                .as_ref()
-                .map(|e| e.message.clone())
-                .unwrap_or_default(),
-        );
+        let (reason, message) = without_list(status, facts.observation);
+        return bad(reason, message);
     };
     let contested = facts.observation.map_or(&[][..], |o| &o.contested);
     let unknown: Vec<String> = members
