@@ -50,14 +50,10 @@ pub fn keep(status: &mut TalosClusterStatus, facts: &Abandoned<'_>, now: Timesta
     for vanished in facts.vanished {
         add(status, vanished.clone());
     }
-    let in_maintenance = |uuid: &str| {
-        facts
-            .seen_machines
-            .iter()
-            .any(|(u, s)| u == uuid && *s == SeenMachine::Maintenance)
-    };
+    let is_seen =
+        |uuid: &str, state: SeenMachine| facts.seen_machines.contains(&(uuid.to_owned(), state));
     let gone = |uuid: &str, since: &Option<Time>| {
-        forgotten == Some(uuid) || adopted(uuid, since) || in_maintenance(uuid)
+        forgotten == Some(uuid) || adopted(uuid, since) || is_seen(uuid, SeenMachine::Maintenance)
     };
     // A machine that never reported a hardware UUID is matched by its address.
     let adopted_at = |address: &str| {
@@ -75,10 +71,7 @@ pub fn keep(status: &mut TalosClusterStatus, facts: &Abandoned<'_>, now: Timesta
         };
         !done && forgotten != Some(a.uid.as_str())
     });
-    let is_back = |entry: &mut NotWiped| {
-        let seen = (entry.hardware_uuid.clone(), SeenMachine::Configured);
-        facts.seen_machines.contains(&seen)
-    };
+    let is_back = |entry: &mut NotWiped| is_seen(&entry.hardware_uuid, SeenMachine::Configured);
     let returned = status.unconfirmed_wipes.extract_if(.., is_back);
     status.not_wiped.extend(returned);
     status.unconfirmed_wipes.retain(|entry| {
@@ -89,10 +82,7 @@ pub fn keep(status: &mut TalosClusterStatus, facts: &Abandoned<'_>, now: Timesta
         .not_wiped
         .retain(|n| !gone(&n.hardware_uuid, &n.since));
     for entry in &mut status.not_wiped {
-        let answers = facts
-            .seen_machines
-            .iter()
-            .any(|(u, s)| *u == entry.hardware_uuid && *s == SeenMachine::Configured);
+        let answers = is_seen(&entry.hardware_uuid, SeenMachine::Configured);
         if answers && entry.seen_again_at.is_none() {
             entry.seen_again_at = Some(Time(now));
         } else if !answers {
@@ -187,7 +177,7 @@ pub fn vanished_holder(
     gone.then_some(holder)
 }
 
-/// Finds removals whose finalizer was stripped before they finished. A finished removal whose agent
+/// Finds a removal whose finalizer was stripped before its end. A finished removal whose agent
 /// failed to release the Lease is excluded: this process remembers it, or its machine is in
 /// maintenance mode.
 pub async fn sweep(
@@ -195,13 +185,9 @@ pub async fn sweep(
     cluster: &TalosCluster,
     machines: &[TalosMachine],
     lease: Option<&LeaseRecord>,
-) -> Vec<AbandonedRemoval> {
-    let Some(lease) = lease else {
-        return Vec::new();
-    };
-    let Some(holder) = vanished_holder(cluster, machines, lease) else {
-        return Vec::new();
-    };
+) -> Option<AbandonedRemoval> {
+    let lease = lease?;
+    let holder = vanished_holder(cluster, machines, lease)?;
     let step = lease.step_of(&holder.operation);
     let detail = |key: &str| {
         step.as_ref()
@@ -215,7 +201,7 @@ pub async fn sweep(
         .observed
         .has_ended(&holder.operation.namespace, cluster_name, &uid)
     {
-        return Vec::new();
+        return None;
     }
     let node = detail("node").unwrap_or_else(|| name.clone());
     let at = step.as_ref().map_or("Drain", |(step, _)| *step).to_owned();
@@ -226,7 +212,7 @@ pub async fn sweep(
     if let (None, Some(uuid), Some(address)) = (&cordoned, &hardware_uuid, &address)
         && in_maintenance(ctx, address).await.as_ref() == Some(uuid)
     {
-        return Vec::new();
+        return None;
     }
     let message = format!(
         "TalosMachine {name} was force-deleted during step {at} of its removal. {}. Make sure that the machine has left etcd and is wiped, then dismiss this warning: {}",
@@ -241,7 +227,7 @@ pub async fn sweep(
             hardware_uuid.as_ref().unwrap_or(&uid)
         )
     );
-    vec![AbandonedRemoval {
+    Some(AbandonedRemoval {
         machine: name,
         uid,
         node: cordoned,
@@ -250,7 +236,7 @@ pub async fn sweep(
         step: at,
         since: Some(Time(time::now())),
         message,
-    }]
+    })
 }
 
 /// What the Nodes show about an abandoned removal.
@@ -318,16 +304,9 @@ pub async fn record_predecessor(
     // `machines` need not contain every worker.
     let (namespace, name) = (&holder.operation.namespace, &holder.operation.name);
     let machine: Option<TalosMachine> = ctx.reader.get(namespace, name).await?;
-    let vanished = sweep(ctx, cluster, machine.as_slice(), Some(lease)).await;
-    if vanished.is_empty() {
-        return Ok(());
+    if let Some(entry) = sweep(ctx, cluster, machine.as_slice(), Some(lease)).await {
+        record_in_cluster(ctx, cluster, |status| add(status, entry.clone())).await?;
     }
-    record_in_cluster(ctx, cluster, |status| {
-        for entry in &vanished {
-            add(status, entry.clone());
-        }
-    })
-    .await?;
     Ok(())
 }
 

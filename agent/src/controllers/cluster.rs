@@ -177,7 +177,7 @@ pub async fn reconcile(
                 left: Abandoned {
                     cluster: &cluster,
                     machines: &machines,
-                    vanished: &vanished,
+                    vanished: vanished.as_slice(),
                     seen_machines: &seen_machines,
                 },
                 duplicate,
