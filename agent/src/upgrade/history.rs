@@ -113,44 +113,30 @@ fn apply(status: &mut UpgradeStatus, cluster: &TalosCluster, operation: &TalosOp
     let is_new = earlier
         .as_ref()
         .is_none_or(|held| !held.is_empty() && skipped.iter().any(|name| !held.contains(name)));
-    let is_rolled_back = status
+    let rolled_back = status
         .hold
-        .iter()
-        .any(|hold| hold.reason == Reason::RolledBack);
-    match outcome {
+        .as_ref()
+        .filter(|hold| hold.reason == Reason::RolledBack);
+    let (reason, message) = match (outcome, rolled_back) {
         // The advice for a canceled upgrade is to resume it, which would install the bad release again.
-        Outcome::Canceled if is_rolled_back => {
-            let message = status
-                .hold
-                .as_ref()
-                .map(|hold| hold.message.clone())
-                .unwrap_or_default();
-            hold(status, cluster, component, Reason::RolledBack, message);
+        (Outcome::Canceled, Some(hold)) => (Reason::RolledBack, hold.message.clone()),
+        (Outcome::Canceled, None) => {
+            let message = format!("TalosOperation {name} was canceled");
+            (Reason::UpgradeCanceled, message)
         }
-        Outcome::Canceled => hold(
-            status,
-            cluster,
-            component,
-            Reason::UpgradeCanceled,
-            format!("TalosOperation {name} was canceled"),
-        ),
-        Outcome::Complete if !skipped.is_empty() && is_new => {
+        (Outcome::Complete, _) if !skipped.is_empty() && is_new => {
             skipped.extend(earlier.into_iter().flatten());
             skipped.sort();
             skipped.dedup();
-            hold(
-                status,
-                cluster,
-                component,
-                Reason::MachineSkipped,
-                format!("TalosOperation {name} skipped {}", list(&skipped)),
-            );
-            if let Some(hold) = &mut status.hold {
-                hold.machines = skipped;
-                hold.continues = true;
-            }
+            let message = format!("TalosOperation {name} skipped {}", list(&skipped));
+            (Reason::MachineSkipped, message)
         }
-        _ => {}
+        _ => return,
+    };
+    hold(status, cluster, component, reason, message);
+    if let (Reason::MachineSkipped, Some(hold)) = (reason, &mut status.hold) {
+        hold.machines = skipped;
+        hold.continues = true;
     }
 }
 

@@ -53,24 +53,20 @@ pub async fn check(
             };
             checks.push(Box::pin(prepare(ctx, rollout, subject)));
         }
-        let (mut blocked, mut pulling) = (None, None);
+        let (mut blocked, mut pulling) = (None::<Obstacle>, None::<Obstacle>);
         for (result, name) in join_all(checks).await.into_iter().zip(batch) {
-            match result {
-                Ok(()) => {
-                    passed.insert(name.clone());
-                }
-                Err(Obstacle {
-                    reason, message, ..
-                }) if reason == Reason::PullingInstaller => {
-                    pulling.get_or_insert(Obstacle::new(reason, format!("{name}: {message}")));
-                }
-                Err(Obstacle {
-                    reason, message, ..
-                }) => {
-                    let message = format!("{name}: {message}");
-                    blocked.get_or_insert(Obstacle::new(reason, message));
-                }
-            }
+            let Err(Obstacle {
+                reason, message, ..
+            }) = result
+            else {
+                passed.insert(name.clone());
+                continue;
+            };
+            let first = match reason {
+                Reason::PullingInstaller => &mut pulling,
+                _ => &mut blocked,
+            };
+            first.get_or_insert(Obstacle::new(reason, format!("{name}: {message}")));
         }
         if let Some(refusal) = blocked.or(pulling) {
             return Err(refusal);
