@@ -1,6 +1,6 @@
 //! Keeps the patches that an earlier release declined from reaching a machine.
 
-use ichor_api::common::{find_condition, set_condition};
+use ichor_api::common::find_condition;
 use ichor_api::conditions::{LEGACY_RULES, LegacyRulesReason, PatchReason, READY};
 use ichor_api::migration::InactivePatch;
 use ichor_api::{Condition, ConditionStatus, TalosConfigPatch};
@@ -10,8 +10,8 @@ use ichor_machine_config::{ParsedPatch, had_other_meaning};
 use crate::error::{PassError, Unsupported};
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
-use crate::runtime::{failpoint, time};
-use crate::status::write_partial;
+use crate::runtime::failpoint;
+use crate::status::{Conditions, write_partial};
 
 /// Ends the message of an inactive patch that machines may have values from.
 pub const INACTIVE_MARK: &str = "[held since upgrade]";
@@ -26,15 +26,9 @@ const REJECTIONS: [&str; 4] = [
 
 /// Sets the condition that tells a patch from one that b68d1e0 has last read.
 pub fn mark_as_current(conditions: &mut Vec<Condition>, generation: Option<i64>) {
-    set_condition(
-        conditions,
-        LEGACY_RULES,
-        ConditionStatus::False,
-        LegacyRulesReason::TalosRules.into(),
-        "the patch is read as Talos reads it",
-        generation,
-        time::now(),
-    );
+    let reason = LegacyRulesReason::TalosRules;
+    let message = "the patch is read as Talos reads it";
+    Conditions(conditions, generation).set(LEGACY_RULES, ConditionStatus::False, reason, message);
 }
 
 /// Marks the patches of a cluster that must stay inactive, and returns all of its patches.

@@ -1,7 +1,5 @@
 //! Decides which machines a rollout leaves out, and applies a user's resume and skips. No I/O.
 
-use std::time::Duration;
-
 use ichor_api::installation::InstallReason;
 use ichor_api::operation::OperationPhase::{Complete, Failed, Paused, Pending, Running};
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
@@ -14,7 +12,7 @@ use super::{progress, supersede};
 use crate::engine::rollout::{Progress, Subject};
 use crate::procedures::reboot::has_work;
 use crate::runtime::context::Context;
-use crate::runtime::time::deadline;
+use crate::runtime::time::stamp;
 use ichor_api::conditions::READY;
 use ichor_api::reason::Reason;
 use ichor_api::upgrade::Component;
@@ -187,11 +185,8 @@ pub fn resume(status: &mut TalosOperationStatus, operation: &TalosOperation) {
         match (machine.phase, &machine.boot_id) {
             (Paused, Some(_)) if !has_fallen_back(machine) => {
                 machine.phase = Running;
-                machine.recovered_at = machine
-                    .recovered_at
-                    .take()
-                    .map(|_| deadline(Duration::ZERO));
-                machine.reason_since = Some(deadline(Duration::ZERO));
+                machine.recovered_at = machine.recovered_at.take().map(|_| stamp());
+                machine.reason_since = Some(stamp());
                 machine.reason = Reason::ComingBack;
                 "resumed; waiting for the machine".clone_into(&mut machine.message);
             }

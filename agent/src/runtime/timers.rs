@@ -36,19 +36,14 @@ impl<K: Eq + Hash + Clone> Timers<K> {
             self.since.remove(key);
             return None;
         }
-        let seen = self
-            .since
-            .entry(key.clone())
-            .and_modify(|seen| {
-                if now.saturating_sub(seen.last) > self.gap {
-                    seen.first = now;
-                }
-                seen.last = now;
-            })
-            .or_insert(Seen {
-                first: now,
-                last: now,
-            });
+        let seen = self.since.entry(key.clone()).or_insert(Seen {
+            first: now,
+            last: now,
+        });
+        if now.saturating_sub(seen.last) > self.gap {
+            seen.first = now;
+        }
+        seen.last = now;
         Some(now.saturating_sub(seen.first))
     }
 

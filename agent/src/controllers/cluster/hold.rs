@@ -1,12 +1,12 @@
 //! Lists the work that an etcd restore holds, and reacts when a hold starts or ends.
 
-use ichor_api::operation::NodeAction;
 use ichor_api::restore::{HeldWork, HeldWorkKind};
 use ichor_api::{TalosCluster, TalosClusterStatus, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_k8s::reader::ReadError;
 use kube::ResourceExt as _;
 
 use crate::controllers::config_patch::parser::Parser;
+use crate::controllers::reset::is_reset;
 use crate::error::PassError;
 use crate::probe::node::own_namespace;
 use crate::rollout;
@@ -128,12 +128,7 @@ async fn pending_work(
         .iter()
         .filter(|o| o.spec.cluster_ref.name == name && !o.phase().is_over())
         .filter(|o| o.spec.etcd_snapshot.is_none());
-    let resets = operations.clone().any(|o| {
-        o.spec
-            .node
-            .as_ref()
-            .is_some_and(|node| node.action == NodeAction::Reset)
-    });
+    let resets = operations.clone().any(is_reset);
     let operations = operations.map(|o| (HeldWorkKind::Operation, o.name_any()));
     let upgrade =
         planner::is_pending(cluster, machines).then(|| (HeldWorkKind::Upgrade, name.clone()));

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use ichor_api::common::set_condition;
 use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, PatchReason, READY};
 use ichor_api::config_patch::{PatchState, PatchedMachine, TalosConfigPatchStatus};
 use ichor_api::config_record::{HeldChange, HeldReason};
@@ -27,6 +26,7 @@ use super::removal::{self, Candidates};
 use crate::migrate::{INACTIVE_MARK, mark_as_current};
 use crate::procedures::configure::{awaiting_boot, held_reason, refusal, reverted};
 use crate::runtime::time;
+use crate::status::Conditions;
 
 /// The facts about a machine that all its patches share.
 pub(super) struct MachineView<'m> {
@@ -179,19 +179,10 @@ pub(super) fn of(
     let mut conditions = stored
         .map(|status| status.conditions.clone())
         .unwrap_or_default();
-    let (all, now) = (&mut conditions, time::now());
     let is_ready = (reason == PatchReason::Applied).into();
-    set_condition(
-        all,
-        READY,
-        is_ready,
-        reason.into(),
-        &message,
-        generation,
-        now,
-    );
+    Conditions(&mut conditions, generation).set(READY, is_ready, reason, &message);
     if patch.inactive().is_none() {
-        mark_as_current(all, generation);
+        mark_as_current(&mut conditions, generation);
     }
     TalosConfigPatchStatus {
         conditions,
