@@ -725,7 +725,7 @@ impl TalosClient {
         let all = async {
             // Run this call first, so that an unreachable node always produces the same error.
             let version = self.version().await?;
-            let rest = tokio::try_join!(
+            let (hardware_uuid, node_id, boot_id, status, machine_type, node_name, member_id) = tokio::try_join!(
                 self.hardware_uuid(),
                 self.identity(),
                 self.readable_boot_id(),
@@ -734,31 +734,21 @@ impl TalosClient {
                 self.node_name(),
                 self.etcd_member_id_local(),
             )?;
-            Ok::<_, CallError>((version, rest))
+            Ok(Snapshot {
+                hardware_uuid,
+                node_id,
+                boot_id: boot_id.unwrap_or_default(),
+                status,
+                machine_type,
+                node_name,
+                member_id,
+                version,
+            })
         };
-        let (
-            version,
-            (hardware_uuid, node_id, boot_id, status, machine_type, node_name, member_id),
-        ) = match timeout(self.options.read_deadline, Box::pin(all)).await {
-            Ok(all) => all?,
-            Err(_) => {
-                return Err(late(
-                    Kind::Read,
-                    &self.label("identity check"),
-                    self.options.read_deadline,
-                ));
-            }
-        };
-        Ok(Snapshot {
-            hardware_uuid,
-            node_id,
-            boot_id: boot_id.unwrap_or_default(),
-            status,
-            machine_type,
-            node_name,
-            member_id,
-            version,
-        })
+        let deadline = self.options.read_deadline;
+        timeout(deadline, Box::pin(all))
+            .await
+            .map_err(|_| late(Kind::Read, &self.label("identity check"), deadline))?
     }
 }
 
