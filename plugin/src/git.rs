@@ -38,7 +38,7 @@ pub use self::edit::Prepared;
 pub use self::error::{Cause, Error};
 pub(crate) use self::files::KUSTOMIZATIONS;
 pub use self::past::{Commit, Earlier, Past, UNDO};
-pub use self::publish::{Description, Outcome, Proposal, requests};
+pub use self::publish::{Description, Outcome, requests};
 pub use self::remote::Remote;
 pub use self::request::{Host, PullRequest, Secret};
 

@@ -18,8 +18,14 @@ use super::{Cause, Change, Checkout, Earlier, Error, Object, Work, items};
 pub(super) const TRIES: usize = 8;
 
 /// A change that is staged in the checkout and has been checked.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Prepared {
+    /// The directories that may define the object.
+    pub(super) sources: Vec<Source>,
+    /// The object to change.
+    pub object: Object,
+    /// The change.
+    pub work: Work,
     /// The object in Git before the change, if it existed.
     pub before: Option<Value>,
     /// The change in the format of `git apply`. Empty if Git already contains the change.
@@ -62,6 +68,7 @@ impl Checkout {
 
 impl<'e> Editor<'e> {
     async fn run(mut self, work: &'e Work) -> Result<Prepared, Error> {
+        let object = self.object;
         let mut build = self.build(None).await?;
         let before = build.found().map(|(_, value)| value.clone());
         match (self.found(&build).map(drop), work) {
@@ -97,6 +104,9 @@ impl<'e> Editor<'e> {
         }
         let notes = crate::ui::format::escaped(self.notes);
         Ok(Prepared {
+            sources: self.sources.to_vec(),
+            object: object.clone(),
+            work: work.clone(),
             before,
             patch: self.checkout.staged_since("HEAD").await?,
             notes,

@@ -4,10 +4,7 @@
 //! diff. An open one is reused only if that stays true.
 
 use super::branch::{self, OVERRIDE, is_about, is_override, lists, mark};
-use super::source::Source;
-use super::{
-    Access, Change, Checkout, Error, Host, Object, Prepared, PullRequest, Remote, Work, checkout,
-};
+use super::{Access, Change, Checkout, Error, Host, Prepared, PullRequest, Remote, Work, checkout};
 
 /// GitLab and Gitea limit titles to 255 characters.
 const TITLE: usize = 250;
@@ -92,25 +89,19 @@ impl std::fmt::Display for Outcome {
     }
 }
 
-/// A prepared change, and what it was prepared from.
-#[derive(Clone, Copy, Debug)]
-pub struct Proposal<'p> {
+/// A prepared change, and its description.
+#[derive(Clone, Copy)]
+struct Proposal<'p> {
     /// What [`Checkout::prepare`] staged.
-    pub prepared: &'p Prepared,
-    /// The directories that may define the object.
-    pub sources: &'p [Source],
-    /// The object to change.
-    pub object: &'p Object,
-    /// The change.
-    pub work: &'p Work,
+    prepared: &'p Prepared,
     /// The text of the pull request.
-    pub description: &'p Description,
+    description: &'p Description,
 }
 
 impl Proposal<'_> {
     /// The change that sets a list. It is computed from the cluster's list, and written whole.
     fn list(&self) -> Option<&Change> {
-        let Work::Set(changes, _) = self.work else {
+        let Work::Set(changes, _) = &self.prepared.work else {
             return None;
         };
         changes.iter().find(|change| change.value.is_array())
@@ -130,7 +121,7 @@ impl Proposal<'_> {
         format!(
             "{}\n\n{}\n",
             self.description.body.trim_end(),
-            mark(self.object)
+            mark(&self.prepared.object)
         )
     }
 }
@@ -162,13 +153,16 @@ impl Checkout {
     /// # Errors
     /// If git or the host's API fails. When only the API fails, the branch is still pushed, and
     /// the next attempt reuses it.
-    pub async fn propose(&self, proposal: Proposal<'_>) -> Result<Published, Error> {
-        let Proposal {
+    pub async fn propose(
+        &self,
+        prepared: &Prepared,
+        description: &Description,
+    ) -> Result<Published, Error> {
+        let proposal = Proposal {
             prepared,
-            object,
             description,
-            ..
-        } = proposal;
+        };
+        let object = &prepared.object;
         let mut warnings = Vec::new();
         let is_in_git = prepared.patch.is_empty();
         if is_in_git && !description.overridden {
@@ -232,11 +226,13 @@ impl Checkout {
     ) -> Result<Option<Outcome>, Error> {
         // The text of a person, and the claim that a change is applied, yield only to an override.
         let may_rewrite = proposal.description.overridden
-            || (request.body.contains(&mark(proposal.object)) && !is_override(request));
+            || (request.body.contains(&mark(&proposal.prepared.object)) && !is_override(request));
         // The new list lacks the items of the pull request's, unless an override has applied them.
         let may_replace = may_rewrite && (proposal.list().is_none() || is_override(request));
         let saved = self.save_state().await?;
-        let fit = self.fit(&saved.commit, &request.branch, proposal).await?;
+        let fit = self
+            .fit(&saved.commit, &request.branch, proposal.prepared)
+            .await?;
         if fit == Fit::Other || (fit == Fit::Replaced && !may_replace) {
             self.return_to(&saved).await?;
             return Ok(None);
@@ -271,18 +267,12 @@ impl Checkout {
     }
 
     /// Checks out `branch`, stages the change on it, and compares the whole diff with the proposal.
-    async fn fit(&self, base: &str, branch: &str, proposal: Proposal<'_>) -> Result<Fit, Error> {
-        let Proposal {
-            prepared,
-            sources,
-            object,
-            work,
-            ..
-        } = proposal;
+    async fn fit(&self, base: &str, branch: &str, prepared: &Prepared) -> Result<Fit, Error> {
+        let (object, work) = (&prepared.object, &prepared.work);
         let Some(fork) = self.switch(branch, base).await? else {
             return Ok(Fit::Other);
         };
-        let fit = match self.prepare(sources, object, work).await {
+        let fit = match self.prepare(&prepared.sources, object, work).await {
             Ok(more) if more.patch.is_empty() => Fit::Same,
             Ok(_) => Fit::Replaced,
             // A partial build cannot show that the branch has already deleted the object.
@@ -363,7 +353,7 @@ async fn report_conflict(
     other: &PullRequest,
     proposal: Proposal<'_>,
 ) -> Option<String> {
-    let fields = match proposal.work {
+    let fields = match &proposal.prepared.work {
         Work::Set(changes, _) => changes.iter().map(ToString::to_string).collect(),
         Work::Restore(_) => vec!["spec.patch".to_owned()],
         Work::Remove => Vec::new(),

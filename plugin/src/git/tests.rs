@@ -438,14 +438,11 @@ async fn pull_requests_are_opened_found_and_renamed_on_each_provider() {
                 body: "Why.".to_owned(),
                 overridden,
             };
-            let proposal = Proposal {
-                prepared: &prepared,
-                sources: &sources,
-                object: &object,
-                work: &approved(),
-                description: &description,
-            };
-            checkout.propose(proposal).await.unwrap().outcome
+            checkout
+                .propose(&prepared, &description)
+                .await
+                .unwrap()
+                .outcome
         };
         assert!(
             matches!(propose(&access, false).await, Outcome::Opened(r) if r.branch == "ichor/approve-m1" && r.base == "main")

@@ -10,7 +10,7 @@ use super::gitops::Proposed;
 use crate::actions::audit::{self, AuditRecord, GitResult};
 use crate::client::session::Session;
 use crate::client::{access, resources};
-use crate::git::{self, Change, Description, Object, Outcome, Proposal, Work};
+use crate::git::{self, Change, Description, Object, Outcome, Work};
 use crate::plan::write::{Action, AfterWrite, PullRequest, WritePlan, plan_write};
 use crate::ui::error::Error;
 use crate::ui::io::Io;
@@ -236,14 +236,7 @@ impl<'a, T: NewObject> Addition<'a, T> {
             body: paragraphs.join("\n\n"),
             overridden,
         };
-        let proposal = Proposal {
-            prepared: &prepared,
-            sources: &sources,
-            object: &object,
-            work: &work,
-            description: &description,
-        };
-        gitops::publish(session, &checkout, proposal).await
+        gitops::publish(session, &checkout, &prepared, &description).await
     }
 
     fn not_proposed(&self, why: &git::Error) -> Error {

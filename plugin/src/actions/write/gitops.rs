@@ -15,7 +15,7 @@ use super::{Write, content, diff};
 use crate::client::session::Session;
 use crate::git::source::{self, Files, Source};
 use crate::git::{self, Access, Change, Checkout, Error, Object, Prepared, Work};
-use crate::git::{Outcome, Proposal};
+use crate::git::{Description, Outcome};
 use crate::plan::write::{Edit, PullRequest};
 use crate::ui::error::Request;
 use crate::ui::io::Io;
@@ -142,15 +142,13 @@ impl Proposed {
 pub async fn publish(
     session: &Session,
     checkout: &Checkout,
-    proposal: Proposal<'_>,
+    prepared: &Prepared,
+    description: &Description,
 ) -> Result<Proposed, Error> {
-    let (patch, mut notes) = (
-        proposal.prepared.patch.clone(),
-        proposal.prepared.notes.clone(),
-    );
+    let (patch, mut notes) = (prepared.patch.clone(), prepared.notes.clone());
     let mut outcome = patch.is_empty().then_some(Outcome::AlreadyInGit);
     if !session.is_dry() {
-        let published = Box::pin(checkout.propose(proposal)).await?;
+        let published = Box::pin(checkout.propose(prepared, description)).await?;
         notes.extend(published.warnings);
         outcome = Some(published.outcome);
     }

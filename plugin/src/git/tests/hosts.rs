@@ -44,14 +44,7 @@ async fn propose(access: &Access, url: &str, work: Work) -> Result<Outcome, Erro
         body: String::new(),
         overridden: false,
     };
-    let proposal = Proposal {
-        prepared: &prepared,
-        sources: &sources,
-        object: &object,
-        work: &work,
-        description: &description,
-    };
-    Ok(checkout.propose(proposal).await?.outcome)
+    Ok(checkout.propose(&prepared, &description).await?.outcome)
 }
 
 async fn opens_once(access: &Access, url: &str, work: Work) {
@@ -269,14 +262,7 @@ async fn an_open_pull_request_for_a_list_does_not_hold_an_undo_back() {
         let work = Work::Set(vec![change], None);
         let checkout = Checkout::open(access.clone(), &setup.url(), None).await?;
         let prepared = checkout.prepare(&sources, &object, &work).await?;
-        let proposal = Proposal {
-            prepared: &prepared,
-            sources: &sources,
-            object: &object,
-            work: &work,
-            description: &description,
-        };
-        checkout.propose(proposal).await
+        checkout.propose(&prepared, &description).await
     };
     propose("a", false).await.unwrap();
     let refused = propose("b", false).await.unwrap_err().to_string();

@@ -11,7 +11,7 @@ use crate::actions::write::gitops;
 use crate::actions::write::gitops::declared;
 use crate::actions::write::refuse_unknown;
 use crate::client::access;
-use crate::git::{Description, Proposal, UNDO, Work};
+use crate::git::{Description, UNDO, Work};
 use crate::ui::error::Error;
 use crate::ui::io::Io;
 
@@ -88,14 +88,7 @@ impl Run<'_> {
             ),
             overridden: self.session.overridden,
         };
-        let proposal = Proposal {
-            prepared: &prepared,
-            sources,
-            object,
-            work,
-            description: &description,
-        };
-        let proposed = gitops::publish(self.session, checkout, proposal).await;
+        let proposed = gitops::publish(self.session, checkout, &prepared, &description).await;
         let proposed = proposed.map_err(|error| {
             Error::failed(format!("no pull request was opened: {error}")).note(error.next())
         })?;

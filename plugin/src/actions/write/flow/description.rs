@@ -11,28 +11,21 @@ use serde_json::Value;
 
 use super::Run;
 use super::proposal::pointer;
-use crate::actions::write::gitops;
-use crate::git::{Change, Description, Work};
+use crate::git::{Change, Description, Prepared, Work};
 use crate::plan::write::{Action, Edit};
 use crate::ui::error::ichor;
 use crate::ui::markdown::escape;
 
-/// What a pull request describes.
-#[derive(Clone, Copy)]
-pub(super) struct Facts<'f> {
-    pub edit: Edit,
-    pub work: &'f Work,
-    /// The object in Git before the change, if it is there.
-    pub in_git: Option<&'f Value>,
-    pub overridden: bool,
-    pub notes: &'f [String],
-    pub forecast: Option<&'f Forecast>,
-}
-
 impl Run<'_> {
-    pub(super) async fn description(&self, facts: Facts<'_>) -> Description {
-        let (edit, overridden, in_git) = (facts.edit, facts.overridden, facts.in_git);
-        let (verb, object) = (self.gated.action().verb(), gitops::object(&self.gathered));
+    pub(super) async fn description(
+        &self,
+        edit: Edit,
+        overridden: bool,
+        prepared: &Prepared,
+        forecast: Option<&Forecast>,
+    ) -> Description {
+        let (verb, object) = (self.gated.action().verb(), &prepared.object);
+        let in_git = prepared.before.as_ref();
         let live = &self.gathered.object;
         let cluster = live["spec"]["clusterRef"]["name"].as_str();
         let cluster = escape(cluster.unwrap_or(&self.gathered.name));
@@ -47,13 +40,13 @@ impl Run<'_> {
             )
         };
         let mut changes = Vec::new();
-        if matches!(facts.work, Work::Set(..)) && in_git.is_none() {
+        if matches!(prepared.work, Work::Set(..)) && in_git.is_none() {
             changes.push(format!("- Add the manifest of {subject}."));
         }
         if !self.gated.summary.is_empty() {
             changes.push(format!("- {}", escape(self.gated.summary)));
         }
-        match facts.work {
+        match &prepared.work {
             Work::Remove => changes.push(format!("- Delete the manifest of {subject}.")),
             Work::Restore(_) => changes.extend(self.changes().iter().map(field)),
             // The diff is against Git, which can differ from the cluster.
@@ -62,12 +55,12 @@ impl Run<'_> {
                 changes.extend(fields.iter().filter(|c| !c.is_made(before)).map(field));
             }
         }
-        let notes: Vec<String> = facts.notes.iter().map(|note| escape(note)).collect();
+        let notes: Vec<String> = prepared.notes.iter().map(|note| escape(note)).collect();
         let (impact, steps) = match self.impact(edit, overridden, &cluster) {
             Some(impact) => (impact, String::new()),
             None => self.upgrade_effect(in_git).await,
         };
-        let warning = facts.forecast.filter(|_| overridden).map(revert_warning);
+        let warning = forecast.filter(|_| overridden).map(revert_warning);
         for (heading, text) in [
             ("Changes", changes.join("\n")),
             ("Impact", impact),

@@ -5,14 +5,13 @@ use ichor_gitops::tracking::Answer;
 use ichor_text::printable;
 use serde_json::{Value, json};
 
-use super::description::Facts;
 use super::{Finished, Run};
 use crate::actions::write::Call;
 use crate::actions::write::gitops::Proposed;
 use crate::actions::write::unknown;
 use crate::actions::write::{Write, gitops};
 use crate::git::items;
-use crate::git::{Change, Error, Prepared, Proposal, Work, patch_file};
+use crate::git::{Change, Error, Prepared, Work, patch_file};
 use crate::plan::write::{self, Edit};
 
 /// The result of saving a change.
@@ -92,25 +91,11 @@ impl Run<'_> {
                 self.check_synced(&prepared, overridden).map(|()| prepared)
             })
             .map_err(|error| (error, None))?;
-        let forecast =
-            (!prepared.patch.is_empty()).then(|| self.forecast(in_git(&prepared, &work)));
-        prepared.notes.extend(self.drifted(&prepared, &work));
-        let facts = Facts {
-            edit: request.edit,
-            work: &work,
-            in_git: prepared.before.as_ref(),
-            overridden,
-            notes: &prepared.notes,
-            forecast: forecast.as_ref(),
-        };
-        let proposal = Proposal {
-            prepared: &prepared,
-            sources: &sources,
-            object: &object,
-            work: &work,
-            description: &Box::pin(self.description(facts)).await,
-        };
-        match gitops::publish(gated.session, checkout, proposal).await {
+        let forecast = (!prepared.patch.is_empty()).then(|| self.forecast(in_git(&prepared)));
+        prepared.notes.extend(self.drifted(&prepared));
+        let description = self.description(request.edit, overridden, &prepared, forecast.as_ref());
+        let description = Box::pin(description).await;
+        match gitops::publish(gated.session, checkout, &prepared, &description).await {
             Ok(proposed) => Ok((proposed, forecast)),
             Err(error) => Err((error, Some(prepared.patch))),
         }
@@ -155,8 +140,8 @@ impl Run<'_> {
 
     /// Reports fields that already differed between Git and the cluster. Rendered values are never
     /// quoted, because a repository can make a build output data that it should not have access to.
-    fn drifted(&self, prepared: &Prepared, work: &Work) -> Option<String> {
-        let (Some(git), Work::Set(changes, _)) = (&prepared.before, work) else {
+    fn drifted(&self, prepared: &Prepared) -> Option<String> {
+        let (Some(git), Work::Set(changes, _)) = (&prepared.before, &prepared.work) else {
             return None;
         };
         let live = &self.gathered.object;
@@ -245,8 +230,8 @@ impl Run<'_> {
 }
 
 /// Whether Git's manifest sets a written field or, for a deletion, whether Git has the object.
-fn in_git(prepared: &Prepared, work: &Work) -> InGit {
-    let has = |object: &Value| match work {
+fn in_git(prepared: &Prepared) -> InGit {
+    let has = |object: &Value| match &prepared.work {
         Work::Set(changes, _) => changes.iter().any(|change| !change.read(object).is_null()),
         Work::Remove | Work::Restore(_) => true,
     };
