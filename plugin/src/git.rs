@@ -42,7 +42,8 @@ pub use self::publish::{Description, Outcome, requests};
 pub use self::remote::Remote;
 pub use self::request::{Host, PullRequest, Secret};
 
-/// The user's settings and credentials for accessing Git.
+/// The user's settings and credentials for accessing Git. It has no `Debug`, because the
+/// environment contains tokens.
 #[derive(Clone)]
 pub struct Access {
     /// The user's environment.
@@ -53,13 +54,6 @@ pub struct Access {
     pub provider: Option<GitProvider>,
     /// The cluster's token, or why it is unavailable. The error is empty if none is declared.
     pub secret: Result<Secret, String>,
-}
-
-impl std::fmt::Debug for Access {
-    // Omit all fields, because the environment contains tokens.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Access").finish_non_exhaustive()
-    }
 }
 
 /// Identifies the object to change.

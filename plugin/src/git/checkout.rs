@@ -16,7 +16,6 @@ use super::request::{Credential, REDIRECTS};
 use super::{Access, Error};
 
 /// Runs git with the user's configuration.
-#[derive(Debug)]
 pub(super) struct Git {
     pub access: Access,
     folder: PathBuf,
@@ -118,7 +117,6 @@ pub(super) struct State {
 }
 
 /// A branch that is checked out.
-#[derive(Debug)]
 pub struct Checkout {
     pub(super) git: Git,
     /// The remote repository.

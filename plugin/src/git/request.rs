@@ -50,7 +50,7 @@ impl PullRequest {
     }
 }
 
-/// A token from a Secret, and the host that the Secret restricts it to.
+/// A token from a Secret, and the host that the Secret restricts it to. It must not derive `Debug`.
 #[derive(Clone)]
 pub struct Secret {
     /// The host.
@@ -59,23 +59,11 @@ pub struct Secret {
     pub token: String,
 }
 
-/// A username and token for a host.
+/// A username and token for a host. It must not derive `Debug`.
 #[derive(Clone)]
 pub(super) struct Credential {
     user: String,
     token: String,
-}
-
-impl std::fmt::Debug for Secret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Secret for {}", self.host)
-    }
-}
-
-impl std::fmt::Debug for Credential {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Credential of {}", self.user)
-    }
 }
 
 impl Credential {
@@ -132,12 +120,6 @@ pub struct Host {
     path: String,
     /// The lists that were read since the last write, by query. Gitea has one list for all branches.
     pages: Mutex<BTreeMap<String, Arc<Value>>>,
-}
-
-impl std::fmt::Debug for Host {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Host({})", self.url)
-    }
 }
 
 impl Host {

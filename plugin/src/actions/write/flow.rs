@@ -181,7 +181,6 @@ impl From<Error> for Box<Failed> {
 
 /// A gated write with all the inputs for its plan. `remove` writes in another way, and so calls the
 /// steps individually.
-#[derive(Debug)]
 pub struct Run<'a> {
     gated: &'a GatedWrite<'a>,
     pub gathered: Gathered,

@@ -174,7 +174,7 @@ async fn an_encrypted_secret_returns_whole_or_not_at_all() {
     history.commit(&[(file, Some(&shared("three")))]);
     history.commit(&[(file, Some(&shared("four")))]);
     assert_eq!(
-        history.undo(&[]).await.unwrap_err(),
+        history.undo(&[]).await.err().unwrap(),
         "apps/keys.yaml: OtherObjects([\"Secret others\"])"
     );
 }
@@ -189,14 +189,16 @@ async fn the_search_starts_at_the_synced_revision() {
         history
             .undo(&synced)
             .await
-            .unwrap_err()
+            .err()
+            .unwrap()
             .contains("not synced yet")
     );
     assert!(
         history
             .undo(&["0".repeat(40)])
             .await
-            .unwrap_err()
+            .err()
+            .unwrap()
             .contains("not among the last 200 commits")
     );
     // The undo is merged, but not synced.
