@@ -24,7 +24,6 @@ use ichor_api::conditions::{BlockedReason, MachineReadyReason, ObservingReason};
 use ichor_api::history::TalosHistoryStatus;
 use ichor_api::operation::OperationPhase;
 use ichor_api::reason::Reason;
-use ichor_api::restore::HeldWork;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
 use ichor_rules::availability::is_off;
 use ichor_text::printable;
@@ -449,13 +448,4 @@ pub fn approve<'r>(
     reader: impl Into<Reader<'r>>,
 ) -> Advice {
     Advisor::new(group, reader.into()).approve(machine)
-}
-
-/// How to cancel work that is held after an etcd restore.
-pub fn cancel_held<'r>(
-    work: &HeldWork,
-    group: &Group<'_>,
-    reader: impl Into<Reader<'r>>,
-) -> Advice {
-    Advisor::new(group, reader.into()).cancel_held(work)
 }

@@ -113,7 +113,7 @@ impl Advisor<'_> {
         }
     }
 
-    pub(super) fn cancel_held(&self, work: &HeldWork) -> Advice {
+    fn cancel_held(&self, work: &HeldWork) -> Advice {
         let name = &work.name;
         let mut machines = self.group.machines.iter();
         let is_past_return = machines.any(|m| name_of(&m.metadata) == name && m.is_past_return());
