@@ -162,46 +162,27 @@ pub fn group<'a>(
     machines: impl IntoIterator<Item = &'a TalosMachine>,
     only: Option<&str>,
 ) -> Vec<Group<'a>> {
-    let mut groups: BTreeMap<(&str, &str), Group<'a>> = clusters
-        .into_iter()
-        .map(|cluster| {
-            let key = (namespace_of(&cluster.metadata), name_of(&cluster.metadata));
-            let group = Group {
-                namespace: key.0,
-                name: key.1,
-                cluster: Some(cluster),
-                ..Group::default()
-            };
-            (key, group)
-        })
-        .filter(|(key, _)| only.is_none_or(|only| only == key.1))
-        .collect();
+    let mut groups = BTreeMap::<(&'a str, &'a str), Group<'a>>::new();
+    for cluster in clusters {
+        let key = (namespace_of(&cluster.metadata), name_of(&cluster.metadata));
+        groups.entry(key).or_default().cluster = Some(cluster);
+    }
     for machine in machines {
         let key = (
             namespace_of(&machine.metadata),
             machine.spec.cluster_ref.name.as_str(),
         );
-        if only.is_some_and(|only| only != key.1) {
-            continue;
-        }
-        groups
-            .entry(key)
-            .or_insert_with(|| Group {
-                namespace: key.0,
-                name: key.1,
-                ..Group::default()
-            })
-            .machines
-            .push(machine);
+        groups.entry(key).or_default().machines.push(machine);
     }
-    let mut groups: Vec<Group<'a>> = groups.into_values().collect();
-    for group in &mut groups {
+    groups.retain(|(_, name), _| only.is_none_or(|only| only == *name));
+    for (key, group) in &mut groups {
+        (group.namespace, group.name) = *key;
         group
             .machines
             .sort_by(|a, b| natural_order(name_of(&a.metadata), name_of(&b.metadata)));
         group.machines.sort_by_key(|m| !m.is_control_plane());
     }
-    groups
+    groups.into_values().collect()
 }
 
 /// Like [`group`], but also adds each cluster's operations.
