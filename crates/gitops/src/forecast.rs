@@ -76,6 +76,17 @@ pub enum Owner {
     },
 }
 
+impl Owner {
+    /// The Application or the Flux object, if it was found.
+    pub fn object(&self) -> Option<&Value> {
+        match self {
+            Self::ArgoCd { application, .. } => application.object(),
+            Self::Flux { object, .. } => object.object(),
+            Self::Nobody | Self::CannotTell(_) => None,
+        }
+    }
+}
+
 /// Why the GitOps controller is not currently reverting the change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase", tag = "cause")]
@@ -253,17 +264,13 @@ pub fn forecast(subject: &Subject, change: &Change, owner: &Owner, now: Timestam
 /// Whether the GitOps controller has found the object in sync with Git since `written`. If so, the
 /// change was either committed to Git or reverted.
 pub fn agrees(subject: &Subject, owner: &Owner, written: Timestamp) -> bool {
-    match owner {
-        Owner::Nobody => true,
-        Owner::ArgoCd {
-            application: Answer::Found(application),
-            ..
-        } => argocd::agrees(subject, application, written),
-        Owner::Flux {
-            object: Answer::Found(object),
-            owner,
-        } => flux::agrees(subject, owner.kind, object, written),
-        Owner::CannotTell(_) | Owner::ArgoCd { .. } | Owner::Flux { .. } => false,
+    match (owner, owner.object()) {
+        (Owner::Nobody, _) => true,
+        (Owner::ArgoCd { .. }, Some(application)) => argocd::agrees(subject, application, written),
+        (Owner::Flux { owner, .. }, Some(object)) => {
+            flux::agrees(subject, owner.kind, object, written)
+        }
+        _ => false,
     }
 }
 
@@ -365,15 +372,9 @@ pub fn overlooks(subject: &Subject, paths: Vec<String>, owner: &Owner, written: 
 
 /// Whether the GitOps controller has run since `deleted`, and no longer expects the object.
 pub fn has_dropped(subject: &Subject, owner: &Owner, deleted: Timestamp) -> bool {
-    match owner {
-        Owner::ArgoCd {
-            application: Answer::Found(application),
-            ..
-        } => argocd::has_dropped(subject, application, deleted),
-        Owner::Flux {
-            object: Answer::Found(object),
-            ..
-        } => {
+    match (owner, owner.object()) {
+        (Owner::ArgoCd { .. }, Some(object)) => argocd::has_dropped(subject, object, deleted),
+        (Owner::Flux { .. }, Some(object)) => {
             agrees(subject, owner, deleted)
                 && crate::tracking::listed(object, subject) != Ok(Some(true))
         }

@@ -11,7 +11,7 @@ use ichor_api::{TalosCluster, names};
 use ichor_gitops::forecast::{Owner, Switch, switches};
 use ichor_gitops::overrides::{Live, is_followed};
 use ichor_gitops::repository::shown;
-use ichor_gitops::tracking::{ARGOCD_NAMESPACE, Answer};
+use ichor_gitops::tracking::ARGOCD_NAMESPACE;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
@@ -43,21 +43,9 @@ impl SyncState {
         match owner {
             Owner::Nobody => Self::None,
             _ if switches.iter().any(|switch| switch.is_paused) => Self::Paused,
-            Owner::ArgoCd {
-                application: Answer::Found(_),
-                ..
-            }
-            | Owner::Flux {
-                object: Answer::Found(_),
-                ..
-            } => {
-                if switches.iter().all(|switch| switch.is_parent) {
-                    Self::Manual
-                } else {
-                    Self::Active
-                }
-            }
-            _ => Self::Unknown,
+            _ if owner.object().is_none() => Self::Unknown,
+            _ if switches.iter().all(|switch| switch.is_parent) => Self::Manual,
+            _ => Self::Active,
         }
     }
 
@@ -236,7 +224,10 @@ pub async fn add_pull_requests(
             what: format!("no API token is available for {}.", shown(repository)),
             next: "Set GITHUB_TOKEN, GITLAB_TOKEN or GITEA_TOKEN.".to_owned(),
         })?;
-    let records = cluster.status.iter().flat_map(|status| &status.overrides);
+    let records = cluster
+        .status
+        .as_ref()
+        .map_or(&[][..], |status| &status.overrides);
     for (row, record) in rows
         .iter_mut()
         .zip(records)
@@ -254,10 +245,6 @@ pub async fn add_pull_requests(
         row.pull_request = found.map(|request| request.url);
     }
     // Git already has the values of an override that undoes an unmerged one.
-    let records = cluster
-        .status
-        .as_ref()
-        .map_or(&[][..], |status| &status.overrides);
     for (index, record) in records.iter().enumerate() {
         if let Some(previous) = records[..index]
             .iter()

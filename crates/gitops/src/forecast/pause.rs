@@ -84,10 +84,7 @@ pub(super) fn generator(owner: &Owner) -> Option<String> {
 }
 
 fn found(answer: &Answer) -> &Value {
-    match answer {
-        Answer::Found(object) => object,
-        _ => &Value::Null,
-    }
+    answer.object().unwrap_or(&Value::Null)
 }
 
 fn argocd(owner: &ArgoCdOwner, application: &Value, is_parent: bool) -> Option<Switch> {

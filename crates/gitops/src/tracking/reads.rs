@@ -129,6 +129,15 @@ pub enum Answer {
     Failed(String),
 }
 
+impl Answer {
+    pub(crate) fn object(&self) -> Option<&Value> {
+        match self {
+            Self::Found(object) => Some(object),
+            _ => None,
+        }
+    }
+}
+
 /// The results of the reads so far.
 pub type Answers = BTreeMap<Question, Answer>;
 

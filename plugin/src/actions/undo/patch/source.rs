@@ -2,7 +2,6 @@
 
 use ichor_diagnosis::advice::is_from_git;
 use ichor_gitops::forecast::Owner;
-use ichor_gitops::tracking::Answer;
 use serde_json::Value;
 
 use super::Run;
@@ -95,23 +94,17 @@ impl Run<'_> {
 
 /// The commits that the controller may have applied. Flux does not call a revision applied while its health checks fail.
 fn synced(owner: &Owner) -> Vec<String> {
-    let (answer, at, fields) = match owner {
-        Owner::ArgoCd { application, .. } => (
-            application,
-            "/status/operationState/syncResult",
-            ["revision", "revisions"],
-        ),
-        Owner::Flux { object, .. } => (
-            object,
-            "/status",
-            ["lastAppliedRevision", "lastAttemptedRevision"],
-        ),
-        _ => return Vec::new(),
+    let pointers = match owner {
+        Owner::ArgoCd { .. } => [
+            "/status/operationState/syncResult/revision",
+            "/status/operationState/syncResult/revisions",
+        ],
+        _ => [
+            "/status/lastAppliedRevision",
+            "/status/lastAttemptedRevision",
+        ],
     };
-    let Answer::Found(object) = answer else {
-        return Vec::new();
-    };
-    let values = fields.map(|field| object.pointer(&format!("{at}/{field}")));
+    let values = pointers.map(|pointer| owner.object()?.pointer(pointer));
     let revisions = values.into_iter().flatten().flat_map(|value| match value {
         Value::Array(items) => items.as_slice(),
         single => std::slice::from_ref(single),

@@ -1,7 +1,7 @@
 //! Opens the pull request for a change, or saves the change to a file.
 
 use ichor_gitops::forecast::{self, Forecast, InGit, Owner, forecast};
-use ichor_gitops::tracking::Answer;
+use ichor_gitops::tracking::FluxKind;
 use ichor_text::printable;
 use serde_json::{Value, json};
 
@@ -172,22 +172,18 @@ impl Run<'_> {
             let has = found.split(',').any(|part| part.trim() == value);
             has.then(|| format!("the object has the annotation {key}: {value}"))
         };
-        let on = |owner: &Value, pointer: &str| owner.pointer(pointer) == Some(&json!(true));
+        let owner = self.gathered.owner.object()?;
+        let is_off = |pointer: &str| owner.pointer(pointer) != Some(&json!(true));
         let why = match &self.gathered.owner {
-            Owner::ArgoCd {
-                application: Answer::Found(application),
-                ..
-            } => annotation("argocd.argoproj.io/sync-options", "Prune=false").or_else(|| {
-                (!on(application, "/spec/syncPolicy/automated/prune")).then(|| {
-                    "the Application does not enable spec.syncPolicy.automated.prune".to_owned()
-                })
-            }),
-            Owner::Flux {
-                object: Answer::Found(object),
-                owner,
-            } if owner.kind == ichor_gitops::tracking::FluxKind::Kustomization => {
+            Owner::ArgoCd { .. } => annotation("argocd.argoproj.io/sync-options", "Prune=false")
+                .or_else(|| {
+                    is_off("/spec/syncPolicy/automated/prune").then(|| {
+                        "the Application does not enable spec.syncPolicy.automated.prune".to_owned()
+                    })
+                }),
+            Owner::Flux { owner, .. } if owner.kind == FluxKind::Kustomization => {
                 annotation("kustomize.toolkit.fluxcd.io/prune", "disabled").or_else(|| {
-                    (!on(object, "/spec/prune"))
+                    is_off("/spec/prune")
                         .then(|| "the Kustomization does not enable spec.prune".to_owned())
                 })
             }
