@@ -24,7 +24,7 @@ use ichor_api::conditions::{BlockedReason, MachineReadyReason, ObservingReason};
 use ichor_api::history::TalosHistoryStatus;
 use ichor_api::operation::OperationPhase;
 use ichor_api::reason::Reason;
-use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::availability::is_off;
 use ichor_text::printable;
 use ichor_text::shell::Command;
@@ -51,7 +51,7 @@ pub const AUTOMATIC: &str = "No action is needed. The agent continues automatica
 const CHECK_THE_AGENT: &str = "Check whether the agent is running:";
 
 /// A suggested next step.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Advice {
     /// What to do, or what the agent is waiting for.
     pub text: String,
@@ -74,10 +74,7 @@ impl Advice {
     pub fn note(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
-            command: None,
-            steps: Vec::new(),
-            risky: false,
-            alternatives: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -269,19 +266,25 @@ pub(crate) fn edit(
     spec: &Value,
     here: &str,
 ) -> Advice {
-    let name = name_of(object.meta());
-    if is_from_git(object) {
-        return Advice::run(
-            format!("{text} in Git. To find the file:"),
-            ichor("where", &format!("{kind}/{name}")),
-            here,
-        );
-    }
     let patch = Command::new("kubectl patch")
         .arg(kind)
-        .arg(name)
+        .arg(name_of(object.meta()))
         .merge_patch(&json!({"spec": spec}));
-    Advice::run(format!("{text}:"), patch, here)
+    edit_with((kind, object), text, patch, here)
+}
+
+/// Like [`edit`], with the `command` that makes the direct edit.
+fn edit_with(
+    (kind, object): (&str, &impl Resource<DynamicType = ()>),
+    text: &str,
+    command: Command,
+    here: &str,
+) -> Advice {
+    if is_from_git(object) {
+        let find = ichor("where", &format!("{kind}/{}", name_of(object.meta())));
+        return Advice::run(format!("{text} in Git. To find the file:"), find, here);
+    }
+    Advice::run(format!("{text}:"), command, here)
 }
 
 /// Sets the annotation `key` to `true` on a machine.
@@ -398,27 +401,10 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
         Subject::Unbooted(machine) if is_unreachable(machine) => advisor.unready(machine),
         Subject::Unbooted(machine) => advisor.boot_image(name_of(&machine.metadata)),
         Subject::Damaged(machine) => advisor.damaged(machine),
-        Subject::Patch(patch) => {
-            let (text, command) = correct_patch(patch);
-            advisor.run(text, command)
-        }
+        Subject::Patch(patch) => patch::correct_patch(patch, &advisor.here),
         Subject::Rollouts => advisor.stopped_rollouts(reason),
         Subject::NotWiped(entry) => advisor.not_wiped(entry),
         Subject::Abandoned(entry) => advisor.abandoned(entry),
-    }
-}
-
-/// How to correct a patch that is unusable or that a machine has refused.
-pub fn correct_patch(patch: &TalosConfigPatch) -> (&'static str, Command) {
-    match &patch.spec.patch_from {
-        Some(source) => (
-            "Correct the patch or its Secret. To check the Secret's labels and keys:",
-            Command::new("kubectl describe secret").arg(&source.secret_key_ref.name),
-        ),
-        None => (
-            "Correct or delete the patch. To edit its settings:",
-            ichor("config update-patch", name_of(&patch.metadata)),
-        ),
     }
 }
 

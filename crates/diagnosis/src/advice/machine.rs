@@ -15,7 +15,7 @@ use ichor_rules::owners::replaced_member_id;
 use ichor_text::shell::Command;
 
 use super::etcd::has_left_etcd;
-use super::patch::{held_for_data, undo_patch};
+use super::patch::{conflict, consent, correct_patch, held_for_data, undo_patch};
 use super::{
     AUTOMATIC, Advice, Advisor, EDIT_THE_PATCH, annotate, ichor, inspect, is_ready, talosctl,
 };
@@ -367,10 +367,7 @@ Some(Ready::IdentityMismatch) => self.run(
                 "To reboot the machines that require it:",
                 reboot_command(&self.group.machines, TalosMachine::waits_for_boot),
             ),
-            Some(ConfigurationReason::Conflict) => self.run(
-                "Remove the setting from the patch, or overwrite the change made outside Ichor. To compare the values:",
-                Command::new("kubectl ichor config diff"),
-            ),
+            Some(ConfigurationReason::Conflict) => conflict(&self.here),
             Some(ConfigurationReason::Reverted) => self.reverted(machine),
             Some(ConfigurationReason::Refused) if let Some(patch) = failed_patch(machine) => self
                 .run(
@@ -389,8 +386,7 @@ Some(Ready::IdentityMismatch) => self.run(
             }
             Some(ConfigurationReason::Refused) if let Some(advice) = held_for_data(machine, machine.held_changes().first(), &self.here) => advice,
             Some(ConfigurationReason::Refused) if let Some(patch) = self.guarded_patch(machine) => {
-                let (text, command) = super::correct_patch(patch);
-                self.run(text, command).or([super::patch::consent(patch, &self.here)])
+                correct_patch(patch, &self.here).or([consent(patch, &self.here)])
             }
             Some(ConfigurationReason::Refused | ConfigurationReason::NotWell) => self.run(
                 "Correct or delete the TalosConfigPatch. To list the patches:",

@@ -7,7 +7,7 @@ use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_machine_config::boot::{reboot_command, staged_damage};
 use ichor_text::shell::Command;
 
-use super::{Advice, correct_patch, ichor, is_from_git};
+use super::{Advice, edit_with, ichor, is_from_git};
 use crate::findings::patch::{machines, readiness};
 use crate::objects::name_of;
 
@@ -15,55 +15,69 @@ use crate::objects::name_of;
 pub fn for_patch(patch: &TalosConfigPatch, all: &[TalosMachine], here: &str) -> Option<Advice> {
     let (current, machines) = (readiness(patch), machines(patch));
     let name = name_of(&patch.metadata);
-    let parsed = current.and_then(|ready| PatchReason::of(ready.reason));
-    let edit = Command::new("kubectl ichor config update-patch").arg(name);
+    let run = |text: &str, command| Advice::run(text, command, here);
     let about_data = |machine: &TalosMachine| {
         let mut held = machine.held_changes().iter();
         held_for_data(machine, held.find(|change| change.patch == name), here)
     };
     let members = Vec::from_iter(all);
-    let advice = match parsed {
-        Some(PatchReason::Applied) => None,
-        _ if current.is_none() => Some((
-            "If this persists, check the agent:",
-            Command::new("kubectl ichor doctor"),
-        )),
+    let Some(ready) = current else {
+        let doctor = Command::new("kubectl ichor doctor");
+        return Some(run("If this persists, check the agent:", doctor));
+    };
+    Some(match PatchReason::of(ready.reason) {
+        Some(PatchReason::Applied) => return None,
         Some(PatchReason::RebootPending)
             if let Some(risk) = members
                 .iter()
                 .find_map(|m| staged_damage(m, &members, None)) =>
         {
             let text = format!("{risk}. To see how to undo that change:");
-            return Some(Advice::run(text, ichor("why", risk.damaged), here));
+            run(&text, ichor("why", risk.damaged))
         }
-        Some(PatchReason::RebootPending) => Some((
+        Some(PatchReason::RebootPending) => run(
             "To reboot the machines that require it:",
             reboot_command(&members, |machine| {
                 let mut pending = machines.iter().filter(|m| m.state != PatchState::Applied);
                 pending.any(|m| m.name == name_of(&machine.metadata))
             }),
-        )),
-        Some(PatchReason::Conflict) => Some((
-            "Remove the setting from the patch, or overwrite the change made outside Ichor. To compare the values:",
-            Command::new("kubectl ichor config diff"),
-        )),
-        Some(PatchReason::NotActedOn) => Some((
+        ),
+        Some(PatchReason::Conflict) => conflict(here),
+        Some(PatchReason::NotActedOn) => run(
             "To activate the patch, change it. Adding a comment is enough:",
-            edit,
-        )),
+            ichor("config update-patch", name),
+        ),
         Some(PatchReason::Pending) if all.iter().any(crate::findings::patch::awaits_schedule) => {
-            return Some(super::start(&format!("tcp/{name}"), here));
+            super::start(&format!("tcp/{name}"), here)
         }
-        Some(PatchReason::Refused) if let Some(advice) = all.iter().find_map(about_data) => {
-            return Some(advice);
-        }
-        Some(PatchReason::Unusable | PatchReason::Refused) => Some(correct_patch(patch)),
-        _ => Some((
+        Some(PatchReason::Refused) if let Some(advice) = all.iter().find_map(about_data) => advice,
+        Some(PatchReason::Unusable | PatchReason::Refused) => correct_patch(patch, here),
+        _ => run(
             "To check whether other work blocks the rollout:",
             Command::new("kubectl ichor why"),
-        )),
+        ),
+    })
+}
+
+/// Advice for a setting that was also changed outside Ichor.
+pub(super) fn conflict(here: &str) -> Advice {
+    let text = "Remove the setting from the patch, or overwrite the change made outside Ichor. To compare the values:";
+    Advice::run(text, Command::new("kubectl ichor config diff"), here)
+}
+
+/// How to correct a patch that is unusable or that a machine has refused.
+pub(super) fn correct_patch(patch: &TalosConfigPatch, here: &str) -> Advice {
+    let (text, command) = match &patch.spec.patch_from {
+        Some(source) => (
+            "Correct the patch or its Secret. To check the Secret's labels and keys:",
+            Command::new("kubectl describe secret").arg(&source.secret_key_ref.name),
+        ),
+        None => (
+            "Correct or delete the patch. To edit its settings:",
+            ichor("config update-patch", name_of(&patch.metadata)),
+        ),
     };
-    advice.map(|(text, command)| Advice::run(text, command, here))
+    Advice::run(text, command, here)
 }
 
 /// Advice for `change`, if `machine` does not receive the change because of its data.
@@ -86,16 +100,9 @@ pub(super) fn held_for_data(
 
 /// How to add a name to `spec.allow`, which `update-patch` does not edit.
 pub(super) fn consent(patch: &TalosConfigPatch, here: &str) -> Advice {
-    let (name, text) = (
-        name_of(&patch.metadata),
-        "If the change is intended, set spec.allow",
-    );
-    if is_from_git(patch) {
-        let find = ichor("where", &format!("tcp/{name}"));
-        return Advice::run(format!("{text} in Git. To find the file:"), find, here);
-    }
-    let edit = Command::new("kubectl edit tcp").arg(name);
-    Advice::run(format!("{text}:"), edit, here)
+    let edit = Command::new("kubectl edit tcp").arg(name_of(&patch.metadata));
+    let text = "If the change is intended, set spec.allow";
+    edit_with(("tcp", patch), text, edit, here)
 }
 
 /// How to revert the last change of `patch`, after `text`. `is_whole` means that none of its settings should stay.
