@@ -20,22 +20,8 @@ use crate::git::source::{self, Origin};
 use crate::plan::write::{Action, AllowDelete, Policy, Snapshot};
 use crate::ui::error::Error;
 
-/// The TalosCluster of an object.
-#[derive(Debug)]
-pub enum Cluster {
-    Found(Box<TalosCluster>),
-    Absent,
-    CannotTell(CannotTell),
-}
-
-impl Cluster {
-    fn gitops(&self) -> Option<&GitOpsSpec> {
-        match self {
-            Self::Found(cluster) => cluster.spec.gitops.as_ref(),
-            Self::Absent | Self::CannotTell(_) => None,
-        }
-    }
-}
+/// The TalosCluster of an object, if it exists.
+type Cluster = Result<Option<Box<TalosCluster>>, CannotTell>;
 
 /// The state read for one object.
 #[derive(Debug)]
@@ -54,7 +40,7 @@ pub struct Gathered {
     pub origin: Option<Origin>,
     /// The source in the form that the write plan uses.
     pub source: Option<Source>,
-    pub cluster: Cluster,
+    cluster: Cluster,
 }
 
 impl Gathered {
@@ -96,7 +82,9 @@ impl Gathered {
             let owner = forecast::look_up(&reader, &tracking, argocd).await;
             (tracking, owner)
         });
-        let declared = cluster.gitops().map(|gitops| gitops.repository.as_str());
+        let found = cluster.as_ref().ok().and_then(Option::as_deref);
+        let gitops = found.and_then(|found| found.spec.gitops.as_ref());
+        let declared = gitops.map(|gitops| gitops.repository.as_str());
         let (origin, source) = origin(session, &owner, declared).await;
         Ok(Self {
             namespace,
@@ -111,9 +99,14 @@ impl Gathered {
         })
     }
 
+    /// The object's TalosCluster, if it exists and could be read.
+    pub fn cluster(&self) -> Option<&TalosCluster> {
+        self.cluster.as_ref().ok()?.as_deref()
+    }
+
     /// `spec.gitops` of the cluster.
     pub fn gitops(&self) -> Option<&GitOpsSpec> {
-        self.cluster.gitops()
+        self.cluster()?.spec.gitops.as_ref()
     }
 
     /// Whether the live object has the annotation `allow-delete`.
@@ -136,12 +129,12 @@ impl Gathered {
             tracking: &self.tracking,
             source: self.source.as_ref(),
             policy: match &self.cluster {
-                Cluster::Found(cluster) => Policy::Known {
+                Ok(Some(cluster)) => Policy::Known {
                     approval: cluster.spec.approval,
                     gitops: cluster.spec.gitops.as_ref(),
                 },
-                Cluster::Absent => Policy::NoCluster,
-                Cluster::CannotTell(why) => Policy::CannotTell(why),
+                Ok(None) => Policy::NoCluster,
+                Err(why) => Policy::CannotTell(why),
             },
             allow_delete: AllowDelete {
                 live: self.consents(),
@@ -168,17 +161,12 @@ async fn cluster(session: &Session, object: &Value) -> Cluster {
         })
         .and_then(Value::as_str)
     else {
-        return Cluster::Absent;
+        return Ok(None);
     };
     let namespace = &session.namespace;
-    match session.reader().get::<TalosCluster>(namespace, name).await {
-        Ok(Some(cluster)) => Cluster::Found(Box::new(cluster)),
-        Ok(None) => Cluster::Absent,
-        Err(error) => Cluster::CannotTell(cannot_tell(
-            format!("TalosCluster {namespace}/{name}"),
-            &error,
-        )),
-    }
+    let read = session.reader().get::<TalosCluster>(namespace, name).await;
+    read.map(|cluster| cluster.map(Box::new))
+        .map_err(|error| cannot_tell(format!("TalosCluster {namespace}/{name}"), &error))
 }
 
 /// Reads the owner's sources. Of several, the plan gets the one in the `declared` repository.

@@ -140,12 +140,13 @@ impl GatedWrite<'_> {
 
     fn finished(&self, finished: &Finished, io: &mut Io<'_>) -> Result<u8, Error> {
         let (words, name) = (words(self.action()), self.name);
-        let object = format!("{}.{}", words.singular, names::GROUP);
+        let kind = self.action().kind();
+        let object = format!("{}.{}", kind.to_lowercase(), names::GROUP);
         if io.document(&finished.record)? {
             Self::patch(finished.patch.as_deref(), io);
             return Ok(finished.exit_code());
         }
-        if !io.name(words.singular, name) {
+        if !io.name(kind, name) {
             let dry = self.session.dry_run.suffix();
             let said = match finished.written {
                 Written::No => format!(

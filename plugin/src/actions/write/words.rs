@@ -7,8 +7,6 @@ use crate::plan::write::Action;
 pub struct Words {
     /// The command's name.
     pub command: &'static str,
-    /// The singular resource name, as `-o name` prints it.
-    pub singular: &'static str,
     /// The resource's short name.
     pub short: &'static str,
     /// As in `talosmachine "m1" approved`.
@@ -32,10 +30,10 @@ pub fn words(action: Action) -> Words {
         Action::DeletePatch => ("delete-patch", "deleted", "is already being deleted"),
         Action::DeleteMachine => ("remove", "is being removed", "is already being removed"),
     };
-    let (singular, short) = match action.resource() {
-        "talosmachines" => ("talosmachine", "tm"),
-        "talosclusters" => ("taloscluster", "tcl"),
-        _ => ("talosconfigpatch", "tcp"),
+    let short = match action.resource() {
+        "talosmachines" => "tm",
+        "talosclusters" => "tcl",
+        _ => "tcp",
     };
     let written = if is_deletion(action) {
         "deleted"
@@ -44,7 +42,6 @@ pub fn words(action: Action) -> Words {
     };
     Words {
         command,
-        singular,
         short,
         done,
         already,

@@ -1,7 +1,6 @@
 //! Checks the permissions and the agent that a change needs, before anything is written.
 
 use super::{GatedWrite, Run};
-use crate::actions::write::gather::Cluster;
 use crate::client::access;
 use crate::plan::write::{Action, WritePlan};
 use crate::ui::error::Error;
@@ -25,7 +24,7 @@ impl Run<'_> {
     /// Checks the agent, and every permission of an override, so that one message names all missing ones.
     pub async fn check_permissions(&self) -> Result<(), Error> {
         let gated = self.gated;
-        if let Cluster::Found(cluster) = &self.gathered.cluster {
+        if let Some(cluster) = self.gathered.cluster() {
             gated.session.check_agent(cluster)?;
         }
         if !self.overrides() {

@@ -12,7 +12,6 @@ use ichor_rollout::Wait;
 use k8s_openapi::jiff::SignedDuration;
 
 use super::{Finished, Run};
-use crate::actions::write::gather::Cluster;
 use crate::client::resources::{self, name_of};
 use crate::plan::judge::lock_line;
 use crate::plan::snapshot::Snapshot;
@@ -35,8 +34,8 @@ struct First {
 impl Run<'_> {
     pub(super) async fn add_timing(&self, finished: &mut Finished) {
         let gated = self.gated;
-        let (Action::UpdatePatch | Action::DeletePatch, Cluster::Found(cluster), true) =
-            (gated.action(), &self.gathered.cluster, gated.overridden)
+        let (Action::UpdatePatch | Action::DeletePatch, Some(cluster), true) =
+            (gated.action(), self.gathered.cluster(), gated.overridden)
         else {
             return;
         };
