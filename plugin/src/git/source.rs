@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::items;
 use super::location::Source as Plan;
 
-pub use super::variables::{VariableSource, Variables, variable_sources};
+pub use super::variables::{Variables, variable_sources};
 
 /// A directory on a branch from which manifests are deployed.
 #[derive(Clone, Debug, Default, PartialEq)]

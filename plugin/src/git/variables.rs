@@ -9,31 +9,9 @@ use serde_json::Value;
 
 use super::items;
 
-/// An entry of `spec.postBuild.substituteFrom`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VariableSource {
-    /// `ConfigMap` or `Secret`.
-    pub kind: String,
-    /// The namespace of the Kustomization.
-    pub namespace: String,
-    /// The name of the ConfigMap or Secret.
-    pub name: String,
-    /// Whether Flux treats a missing object as empty.
-    pub optional: bool,
-}
-
-/// The objects from which a Kustomization takes variables, in order.
-pub fn variable_sources(kustomization: &Value) -> Vec<VariableSource> {
-    let source = |entry: &Value| VariableSource {
-        kind: text(entry, "/kind").to_owned(),
-        namespace: text(kustomization, "/metadata/namespace").to_owned(),
-        name: text(entry, "/name").to_owned(),
-        optional: entry["optional"] == true,
-    };
+/// The entries that name the objects from which a Kustomization takes variables, in order.
+pub fn variable_sources(kustomization: &Value) -> &[Value] {
     items(&kustomization["spec"]["postBuild"]["substituteFrom"])
-        .iter()
-        .map(source)
-        .collect()
 }
 
 /// The variables whose values are known.
@@ -60,10 +38,9 @@ impl Variables {
             } else {
                 // The unread object could override any earlier value.
                 all.values.clear();
-                all.unread.push(format!(
-                    "{} {}/{}",
-                    source.kind, source.namespace, source.name
-                ));
+                let (kind, name) = (text(source, "/kind"), text(source, "/name"));
+                let namespace = text(kustomization, "/metadata/namespace");
+                all.unread.push(format!("{kind} {namespace}/{name}"));
             }
         }
         let inline = kustomization["spec"]["postBuild"]["substitute"].as_object();

@@ -6,23 +6,25 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
+use ichor_k8s::json::text;
 use ichor_k8s::reader::{Foreign, ForeignKind};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use serde_json::Value;
 
 use crate::client::session::Session;
-use crate::git::source::{VariableSource, variable_sources};
+use crate::git::source::variable_sources;
 
 type Variables = BTreeMap<String, String>;
 
 /// Returns the variables of each entry in order, or `None` for one that the user cannot read.
 pub(super) async fn read(session: &Session, kustomization: &Value) -> Vec<Option<Variables>> {
-    let sources = variable_sources(kustomization);
-    join_all(sources.iter().map(|source| read_one(session, source))).await
+    let namespace = text(kustomization, "/metadata/namespace");
+    let sources = variable_sources(kustomization).iter();
+    join_all(sources.map(|source| read_one(session, namespace, source))).await
 }
 
-async fn read_one(session: &Session, source: &VariableSource) -> Option<Variables> {
-    let (kind, plural) = match source.kind.as_str() {
+async fn read_one(session: &Session, namespace: &str, source: &Value) -> Option<Variables> {
+    let (kind, plural) = match text(source, "/kind") {
         "ConfigMap" => ("ConfigMap", "configmaps"),
         "Secret" => ("Secret", "secrets"),
         _ => return None,
@@ -34,9 +36,9 @@ async fn read_one(session: &Session, source: &VariableSource) -> Option<Variable
         kind,
     };
     let reader = session.reader();
-    let found = reader.get_foreign(&resource, &source.namespace, &source.name);
+    let found = reader.get_foreign(&resource, namespace, text(source, "/name"));
     match found.await.ok()? {
-        Foreign::NoObject | Foreign::NoKind => source.optional.then(Variables::new),
+        Foreign::NoObject | Foreign::NoKind => (source["optional"] == true).then(Variables::new),
         Foreign::Found(object) if kind == "Secret" => {
             let secret: Secret = serde_json::from_value(object).ok()?;
             let data = secret.data.into_iter().flatten();
