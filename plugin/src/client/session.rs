@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use futures::future::BoxFuture;
 use ichor_api::TalosCluster;
 use ichor_api::names::{self, OVERRIDE_RECEIPT};
 use ichor_diagnosis::Given;
@@ -23,7 +22,7 @@ use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tower::{BoxError, Service};
+use tower::BoxError;
 
 use crate::client::flags::{ConnectionFlags, Timeout};
 use crate::client::kubeconfig::Resolved;
@@ -141,11 +140,10 @@ impl Session {
         verbosity: u8,
     ) -> Self {
         let journal = Arc::new(Mutex::new(Journal::default()));
-        let observer = Observer {
-            inner,
-            journal: Arc::clone(&journal),
-            show: verbosity >= SHOW_REQUESTS,
-        };
+        let (shared, show) = (Arc::clone(&journal), verbosity >= SHOW_REQUESTS);
+        let observer = tower::service_fn(move |request| {
+            observe(inner.clone(), Arc::clone(&shared), show, request)
+        });
         Self {
             client: Client::new(observer, namespace.clone()),
             given: crate::client::flags::given(&ConnectionFlags::default(), &namespace),
@@ -434,58 +432,37 @@ impl Session {
     }
 }
 
-/// Observes every request and response of a client.
-struct Observer {
+/// Sends `request`, and records its response in `journal`. `show` also logs the request.
+async fn observe(
     inner: Client,
     journal: Arc<Mutex<Journal>>,
     show: bool,
-}
-
-impl Service<http::Request<Body>> for Observer {
-    type Response = http::Response<Body>;
-    type Error = BoxError;
-    type Future = BoxFuture<'static, Result<Self::Response, BoxError>>;
-
-    fn poll_ready(
-        &mut self,
-        _: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Result<(), BoxError>> {
-        // `Client::send` waits for the inner service itself.
-        std::task::Poll::Ready(Ok(()))
+    request: http::Request<Body>,
+) -> Result<http::Response<Body>, BoxError> {
+    let shown = show.then(|| format!("{} {}", request.method(), request.uri()));
+    let started = Instant::now();
+    let outcome = inner.send(request).await;
+    let mut journal = journal.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(shown) = shown {
+        let said = match &outcome {
+            Ok(answer) => answer.status().to_string(),
+            Err(error) => error.to_string(),
+        };
+        journal.notes.add(format!(
+            "{shown} {said} in {} ms",
+            started.elapsed().as_millis()
+        ));
     }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let inner = self.inner.clone();
-        let journal = Arc::clone(&self.journal);
-        let shown = self
-            .show
-            .then(|| format!("{} {}", request.method(), request.uri()));
-        let started = Instant::now();
-        Box::pin(async move {
-            let outcome = inner.send(request).await;
-            let mut journal = journal.lock().unwrap_or_else(PoisonError::into_inner);
-            if let Some(shown) = shown {
-                let said = match &outcome {
-                    Ok(answer) => answer.status().to_string(),
-                    Err(error) => error.to_string(),
-                };
-                journal.notes.add(format!(
-                    "{shown} {said} in {} ms",
-                    started.elapsed().as_millis()
-                ));
-            }
-            match &outcome {
-                Ok(answer) => {
-                    journal.silent_since = None;
-                    note_headers(&mut journal, answer.headers());
-                }
-                Err(_) => {
-                    journal.silent_since.get_or_insert(ichor_clock::now());
-                }
-            }
-            outcome.map_err(Into::into)
-        })
+    match &outcome {
+        Ok(answer) => {
+            journal.silent_since = None;
+            note_headers(&mut journal, answer.headers());
+        }
+        Err(_) => {
+            journal.silent_since.get_or_insert(ichor_clock::now());
+        }
     }
+    outcome.map_err(Into::into)
 }
 
 fn note_headers(journal: &mut Journal, headers: &http::HeaderMap) {
