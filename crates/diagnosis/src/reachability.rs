@@ -61,21 +61,15 @@ pub fn advice(machine: &TalosMachine, group: &Group<'_>, here: &str) -> Advice {
     if let Some(advice) = new_address(machine, here) {
         return advice;
     }
-    if are_most_cut_off(group.machines.iter().copied()) {
-        return Advice::run(
-            format!("{AGENT_IS_CUT_OFF}. To see the firewall rule that the machines need:"),
-            Command::new("kubectl ichor doctor"),
-            here,
-        );
-    }
     let name = name_of(&machine.metadata);
-    Advice::run(
+    let text = if are_most_cut_off(group.machines.iter().copied()) {
+        format!("{AGENT_IS_CUT_OFF}. To see the firewall rule that the machines need:")
+    } else {
         format!(
             "The Node of {name} is Ready, but the agent cannot reach its Talos API. Unless it stopped within the last two minutes, check spec.address, and that its firewall allows the pod subnet. To see the rule:"
-        ),
-        Command::new("kubectl ichor doctor"),
-        here,
-    )
+        )
+    };
+    Advice::run(text, Command::new("kubectl ichor doctor"), here)
 }
 
 /// How to allow the agent through the Talos firewall. With the default action `accept`, each rule

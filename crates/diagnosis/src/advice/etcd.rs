@@ -178,14 +178,8 @@ impl Advisor<'_> {
         });
         let text =
             "If quorum cannot be regained, preview a restore. This also saves the surviving data:";
-        Advice {
-            steps: vec![repair],
-            ..Advice::run(
-                text,
-                restore_command(&self.control_plane_addresses(), backup),
-                "",
-            )
-        }
+        let restore = restore_command(&self.control_plane_addresses(), backup);
+        Advice::run(text, restore, "").after([repair])
     }
 
     /// `target` is the machine to remove or reboot, which needs no repair.
@@ -215,7 +209,7 @@ impl Advisor<'_> {
         if let Some(running) = cut_off_control_plane(group) {
             return reachability::advice(running, group, &self.here);
         }
-        let down: Vec<&str> = match reason {
+        let mut down: Vec<&str> = match reason {
             Reason::EtcdUnhealthy => {
                 let members = status.iter().flat_map(|etcd| &etcd.members);
                 let sick = members.filter(|member| !member.healthy && !member.learner);
@@ -224,10 +218,7 @@ impl Advisor<'_> {
             }
             _ => silent(group),
         };
-        let down: Vec<&str> = down
-            .into_iter()
-            .filter(|name| Some(*name) != target)
-            .collect();
+        down.retain(|name| Some(*name) != target);
         if reason != Reason::EtcdUnhealthy && silent(group).is_empty() {
             let repair = Advice::run(
                 "Every control plane is reachable. Find and fix the failed etcd services:",
@@ -252,8 +243,9 @@ impl Advisor<'_> {
             names => format!("Bring {} back online", names.join(" or ")),
         };
         let is_leaving = |name: &str| {
-            let mut machines = group.machines.iter();
-            machines.any(|m| name_of(&m.metadata) == name && m.is_being_deleted())
+            group
+                .machine(name)
+                .is_some_and(TalosMachine::is_being_deleted)
         };
         match (reason, down.first()) {
             (Reason::EtcdUnhealthy, Some(first)) if is_leaving(first) => Advice::note(format!(
@@ -310,7 +302,7 @@ impl Advisor<'_> {
 
     /// The last resort for an unhealthy etcd member that has no TalosMachine.
     pub(super) fn remove_unknown_member(&self) -> Option<Advice> {
-        let members = &self.group.cluster?.status.as_ref()?.etcd.as_ref()?.members;
+        let members = &self.group.etcd()?.members;
         let gone = members.iter().find(|m| m.machine.is_none() && !m.healthy)?;
         let peer = members
             .iter()

@@ -10,32 +10,19 @@ impl Advisor<'_> {
     pub(super) fn show_checks(&self, text: &str) -> Advice {
         let failing = self.group.cluster.and_then(|cluster| {
             let first = cluster.failed_health_checks().first()?;
-            let check = cluster
-                .rollout()
-                .health_checks
-                .iter()
-                .find(|check| check.digest() == first.digest)?;
-            Some((inspect(check), cluster.is_local()))
+            let mut checks = cluster.rollout().health_checks.iter();
+            checks.find(|check| check.digest() == first.digest)
         });
-        match failing {
-            Some((get, true)) => Advice::run(
-                format!("{text} To inspect its objects:"),
-                get,
-                &self.reader.given.flags(),
-            ),
-            Some((get, false)) => Advice::run(
-                format!("{text} To inspect its objects, run in the managed cluster:"),
-                get,
-                "",
-            ),
-            None => {
-                let get = Command::new("kubectl get tcl").arg(self.group.name);
-                self.run(
-                    format!("{text} To see the checks:"),
-                    get.flag("-o", "jsonpath={.spec.rollout.healthChecks}"),
-                )
-            }
+        if let Some(check) = failing {
+            let (place, flags) = self.in_managed_cluster();
+            let text = format!("{text} To inspect its objects{place}:");
+            return Advice::run(text, inspect(check), &flags);
         }
+        let get = Command::new("kubectl get tcl").arg(self.group.name);
+        self.run(
+            format!("{text} To see the checks:"),
+            get.flag("-o", "jsonpath={.spec.rollout.healthChecks}"),
+        )
     }
 }
 

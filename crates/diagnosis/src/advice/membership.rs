@@ -109,10 +109,7 @@ impl Advisor<'_> {
     /// One removal for each control plane, if there are too many and none is joining or leaving.
     pub(super) fn surplus(&self) -> Option<Advice> {
         let declared = usize::try_from(self.group.cluster?.spec.control_plane.count).ok()?;
-        let machines = self.group.machines.iter();
-        let all: Vec<_> = machines
-            .filter(|m| m.is_control_plane() && m.spec.approved)
-            .collect();
+        let all: Vec<_> = self.group.control_planes().collect();
         if all.len() <= declared
             || all
                 .iter()
@@ -124,12 +121,9 @@ impl Advisor<'_> {
             let name = name_of(&machine.metadata);
             self.run(format!("To remove and wipe {name}:"), ichor("remove", name))
         });
-        Some(Advice {
-            steps: choices.collect(),
-            ..Advice::note(
-                "Choose one of these removals. Until then, reboots and other disruptive work wait.",
-            )
-        })
+        let text =
+            "Choose one of these removals. Until then, reboots and other disruptive work wait.";
+        Some(Advice::note(text).after(choices))
     }
 
     /// How to add a machine of `role`, preferring one that Ichor already knows.
@@ -141,7 +135,7 @@ impl Advisor<'_> {
         if let Some(waiting) = machines.find(|m| m.ready_reason() == Some(Ready::Maintenance)) {
             return self.maintenance(waiting);
         }
-        let status = self.group.cluster.and_then(|c| c.status.as_ref());
+        let status = self.group.status();
         let mut not_wiped = status.iter().flat_map(|status| &status.not_wiped);
         if let Some(entry) = not_wiped.find(|entry| entry.seen_again_at.is_some()) {
             let name = &entry.machine;
@@ -162,8 +156,7 @@ impl Advisor<'_> {
 
     /// Suggests `init` only for the local cluster, because `init` cannot list remote Nodes.
     pub(super) fn declare(&self, text: &str) -> Advice {
-        let remote = self.group.cluster.and_then(|c| c.spec.kubernetes.as_ref());
-        if remote.is_some_and(|remote| remote.credentials_secret_ref.is_some()) {
+        if self.group.cluster.is_some_and(|c| !c.is_local()) {
             let add = Command::new(
                 "kubectl ichor add NAME --address ADDRESS --role ROLE --node-name NODE",
             );

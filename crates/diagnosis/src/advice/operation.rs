@@ -81,11 +81,8 @@ impl Advisor<'_> {
         }
         let is_stopped = matter.needs_action(self.group);
         let remedy = matter.wait.reason.remedy().filter(|_| is_stopped);
-        let awaits_services = |m: &&&ichor_api::TalosMachine| {
-            name_of(&m.metadata) == machine
-                && m.status.as_ref().is_some_and(|s| s.boot_wait.is_some())
-        };
-        let booting = self.group.machines.iter().find(awaits_services);
+        let awaits_services = |m: &&TalosMachine| m.status.iter().any(|s| s.boot_wait.is_some());
+        let booting = self.group.machine(machine).filter(awaits_services);
         let is_suspect = (is_stopped || booting.is_some()) && has_not_recovered(operation, machine);
         let undo = self
             .undo_operation(operation, machine)
@@ -133,7 +130,7 @@ impl Advisor<'_> {
     ) -> Option<Advice> {
         let name = &matter.name;
         let machines = || self.group.machines.iter().copied();
-        let machine = machines().find(|m| name_of(&m.metadata) == name);
+        let machine = self.group.machine(name);
         let is_broken = |m: &&TalosMachine| {
             is_member(m) && m.ready_reason() != Some(MachineReadyReason::Healthy)
         };
@@ -257,6 +254,7 @@ impl Advisor<'_> {
 
     /// Advice for a machine that has installed an image, and has not booted it.
     pub(super) fn boot_image(&self, machine: &str) -> Advice {
+        let reboot = ichor("reboot", machine).words("--allow-downtime");
         let hold = self.group.cluster.and_then(|c| c.upgrade_hold());
         if hold.is_some_and(|hold| hold.reason == Cause::RolledBack) {
             let is_complete = |m: &&TalosMachine| {
@@ -269,25 +267,16 @@ let text = format!("To discard the image, drain the Node of {machine}. Then rebo
 Advice::run(text, super::talosctl(&m.spec.address, "rollback"), "") });
             let text =
                 "To boot the image that was rolled back elsewhere, and risk the same damage:";
-            return self
-                .run(text, ichor("reboot", machine).words("--allow-downtime"))
-                .risky()
-                .after(discard);
+            return self.run(text, reboot).risky().after(discard);
         }
-        let is_held = hold.is_some();
-        let resume = is_held.then(|| {
+        let resume = hold.map(|_| {
             self.run(
                 "Resume the upgrade, which verifies the boot:",
                 ichor("resume", &format!("tcl/{}", self.group.name)),
             )
         });
-        Advice {
-            steps: Vec::from_iter(resume),
-            ..self.run(
-                "To boot the installed image outside an upgrade:",
-                ichor("reboot", machine).words("--allow-downtime"),
-            )
-        }
+        let text = "To boot the installed image outside an upgrade:";
+        self.run(text, reboot).after(resume)
     }
 
     /// `text` ends with the purpose, such as "To cancel it".

@@ -169,8 +169,8 @@ impl Advisor<'_> {
         Some(Advice::run(text, command, &flags))
     }
 
-    /// For a command about pods: where to run it, and its connection flags.
-    fn in_managed_cluster(&self) -> (&'static str, String) {
+    /// For a command about the managed cluster: where to run it, and its connection flags.
+    pub(super) fn in_managed_cluster(&self) -> (&'static str, String) {
         match self.group.cluster {
             Some(cluster) if !cluster.is_local() => (", run in the managed cluster", String::new()),
             _ => ("", self.reader.given.flags()),

@@ -1,6 +1,5 @@
 //! Advice after an etcd restore: held work, and machines that return with their old data.
 
-use ichor_api::common::find_condition;
 use ichor_api::conditions::{ClusterReason, READY, RESTORED, RestoredReason};
 use ichor_api::restore::{HeldWork, HeldWorkKind};
 use ichor_api::{TalosCluster, TalosMachine};
@@ -61,8 +60,7 @@ impl Advisor<'_> {
     }
 
     pub(super) fn restored(&self) -> Advice {
-        let status = self.group.cluster.and_then(|c| c.status.as_ref());
-        let reason = |kind| Some(find_condition(&status?.conditions, kind)?.reason);
+        let reason = |kind| Some(self.group.cluster?.condition(kind)?.reason);
         let hold = reason(RESTORED).and_then(RestoredReason::of);
         // Resuming would only skip the check for a restore: no work can run without credentials.
         if hold == Some(RestoredReason::ControlPlanesUnreachable)
@@ -107,10 +105,8 @@ impl Advisor<'_> {
                 || resets.clone().any(|o| name_of(&o.metadata) == work.name)
         });
         let resume = ichor("resume", &format!("tcl/{}", self.group.name));
-        Advice {
-            steps: wipes.map(|work| self.cancel_held(work)).collect(),
-            ..self.run("To let the held work continue:", resume)
-        }
+        self.run("To let the held work continue:", resume)
+            .after(wipes.map(|work| self.cancel_held(work)))
     }
 
     fn cancel_held(&self, work: &HeldWork) -> Advice {

@@ -125,13 +125,10 @@ impl Advisor<'_> {
         let suspects = self.group.machines.iter().filter(has_broken_check);
         let latest = suspects.max_by_key(|m| m.damage().map(|record| &record.changed_at));
         match reason {
-            Reason::HealthCheckFailed if let Some(machine) = latest => Advice {
-                steps: self.damaged(machine).steps,
+            Reason::HealthCheckFailed => Advice {
+                steps: latest.map_or_else(Vec::new, |machine| self.damaged(machine).steps),
                 ..self.show_checks("The rollout continues when the check passes.")
             },
-            Reason::HealthCheckFailed => {
-                self.show_checks("The rollout continues when the check passes.")
-            }
             _ if self.group.cluster.is_none_or(TalosCluster::is_local) => {
                 self.doctor("To print the ClusterRole that the agent needs:")
             }
