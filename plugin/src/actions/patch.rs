@@ -87,10 +87,7 @@ pub async fn show(
     } else if !io.names([patch]) {
         io.show(&report, lines)?;
     }
-    Ok(match view {
-        View::Why if needs_attention => exit::WAIT,
-        _ => exit::DONE,
-    })
+    Ok(exit::wait_if(view == View::Why && needs_attention))
 }
 
 async fn watch(

@@ -53,21 +53,24 @@ pub fn temporary(env: &Env) -> PathBuf {
 pub fn create(folder: &Path, stem: &str, ending: &str, text: &str) -> std::io::Result<PathBuf> {
     let mut last = std::io::Error::from(std::io::ErrorKind::AlreadyExists);
     for path in candidates(folder, stem, ending) {
-        let mut options = std::fs::OpenOptions::new();
-        options.write(true).create_new(true);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let opened = options.open(&path);
-        match opened {
-            Ok(mut file) => {
-                file.write_all(text.as_bytes())?;
-                return Ok(path);
-            }
+        match write_new(&path, text, true) {
+            Ok(()) => return Ok(path),
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => last = error,
             Err(error) => return Err(error),
         }
     }
     Err(last)
+}
+
+/// Writes a file that must not exist yet. If it `is_private`, only the owner can read the file.
+pub fn write_new(path: &Path, text: &str, is_private: bool) -> std::io::Result<()> {
+    let mut options = std::fs::OpenOptions::new();
+    options.write(true).create_new(true);
+    if is_private {
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    }
+    options.open(path)?.write_all(text.as_bytes())
 }
 
 /// A new directory that is deleted when it is dropped.

@@ -61,11 +61,7 @@ pub async fn run(session: &Session, args: &DiffArgs, io: &mut Io<'_>) -> Result<
         theirs = theirs.or_else(|| machine.conflict().map(|_| name));
     }
     report.stale = warn_if_stale(session, asked, io).await;
-    let code = if report.machines.is_empty() {
-        exit::DONE
-    } else {
-        exit::WAIT
-    };
+    let code = exit::wait_if(!report.machines.is_empty());
     if io.document(&report)? {
         return Ok(code);
     }

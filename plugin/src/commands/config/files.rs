@@ -1,12 +1,12 @@
 //! Reads and writes the files of the `config` commands. No error quotes a value, because the files
 //! may contain Secrets or the cluster's keys.
 
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use ichor_text::printable;
 
 pub use crate::git::local::documents::{read, unreadable};
+use crate::git::patch_file::write_new;
 use crate::ui::error::Error;
 
 pub fn failure(what: &str, next: &str) -> Error {
@@ -45,14 +45,5 @@ fn create(path: &Path, text: &str, is_private: bool) -> std::io::Result<()> {
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory)?;
     }
-    let mut options = std::fs::OpenOptions::new();
-    if is_private {
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    }
-    options
-        .write(true)
-        .create_new(true)
-        .open(path)?
-        .write_all(text.as_bytes())
+    write_new(path, text, is_private)
 }

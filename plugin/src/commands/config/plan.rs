@@ -49,11 +49,8 @@ pub async fn run(session: &Session, args: &ConfigPlanArgs, io: &mut Io<'_>) -> R
             .iter()
             .find(|cluster| name_of(&cluster.metadata) == name)
         else {
-            return Err(Error::not_found(
-                format!("TalosCluster {}", ichor_text::printable(name)),
-                &session.namespace,
-            )
-            .preferring(resources::elsewhere(session, "status").await));
+            let object = format!("TalosCluster {}", ichor_text::printable(name));
+            return Err(resources::not_found(session, object).await);
         };
         report.patches.push(check(
             proposed,

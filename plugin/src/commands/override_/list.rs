@@ -108,21 +108,15 @@ fn next_step(session: &Session, row: &Row, all: &[Row]) -> Option<String> {
         )
     } else if row.paused().next().is_none() {
         return None;
-    } else if row.paused().any(|switch| !switch.fetches) {
-        (
-            "Once Flux has fetched a source that has the change, resume the sync:".to_owned(),
-            row.resume_commands(session),
-        )
-    } else if row.awaits_merge(all) {
-        (
-            "After the merge, resume the sync:".to_owned(),
-            row.resume_commands(session),
-        )
     } else {
-        (
-            "The sync is still paused. To resume it:".to_owned(),
-            row.resume_commands(session),
-        )
+        let text = if row.paused().any(|switch| !switch.fetches) {
+            "Once Flux has fetched a source that has the change, resume the sync:"
+        } else if row.awaits_merge(all) {
+            "After the merge, resume the sync:"
+        } else {
+            "The sync is still paused. To resume it:"
+        };
+        (text.to_owned(), row.resume_commands(session))
     };
     Some(
         commands
