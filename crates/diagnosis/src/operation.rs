@@ -208,20 +208,17 @@ pub fn matters<'a>(group: &Group<'a>) -> Vec<Finding<'a>> {
         let matter = overall(operation, name);
         let is_reported = match operation.phase() {
             OperationPhase::Complete | OperationPhase::Canceled => false,
-            OperationPhase::Failed if group.cluster.is_some_and(|c| operation.is_superseded(c)) => {
-                false
-            }
-            OperationPhase::Failed if operation.status.as_ref().is_some_and(|s| s.superseded) => {
-                false
-            }
-            // The upgrade that requested this backup reports the failure, and retries it.
             OperationPhase::Failed
-                if operation.is_automatic() && operation.spec.etcd_snapshot.is_some() =>
+                if group.cluster.is_some_and(|c| operation.is_superseded(c))
+                    || operation.status.as_ref().is_some_and(|s| s.superseded) =>
             {
                 false
             }
-            // The agent does not retry while the failed operation exists.
-            OperationPhase::Failed if operation.is_automatic() => true,
+            // The agent does not retry while the failed operation exists. The upgrade that
+            // requested a backup reports the failure, and retries it.
+            OperationPhase::Failed if operation.is_automatic() => {
+                operation.spec.etcd_snapshot.is_none()
+            }
             OperationPhase::Failed if operation.spec.etcd_snapshot.is_some() => {
                 let last = group.cluster.and_then(|c| Some(&c.last_backup()?.taken_at));
                 last < operation.metadata.creation_timestamp.as_ref()

@@ -6,6 +6,7 @@ use ichor_api::common::find_condition;
 use ichor_api::conditions::{ConfigurationReason, PatchReason, READY};
 use ichor_api::config_patch::{PatchState, PatchedMachine};
 use ichor_api::{Condition, TalosConfigPatch, TalosMachine};
+use ichor_machine_config::on_record;
 
 use crate::objects::{name_of, namespace_of};
 use crate::{Finding, Group, Subject};
@@ -64,7 +65,7 @@ pub fn awaits_schedule(machine: &TalosMachine) -> bool {
 /// Whether the machine's record has an unfinished removal of a setting, which may be on trial or
 /// have failed. Once a removal is sent, its entry no longer names the patch.
 pub fn is_removing(machine: &TalosMachine) -> bool {
-    let recorded = ichor_machine_config::on_record(machine);
+    let recorded = on_record(machine);
     recorded.iter().any(|entry| entry.patch.is_empty())
 }
 
@@ -81,6 +82,7 @@ pub fn pending<'a>(
                     && patch.spec.cluster_ref == machine.spec.cluster_ref
             })
         };
+        let recorded = || on_record(machine).iter().map(|entry| entry.patch.as_str());
         let is_unsent = |m: &PatchedMachine| {
             m.name == name_of(&machine.metadata)
                 && m.state == PatchState::Pending
@@ -90,16 +92,11 @@ pub fn pending<'a>(
             (readiness(patch).is_none()
                 && machine.spec.approved
                 && (patch.spec.target.includes(machine)
-                    || ichor_machine_config::on_record(machine)
-                        .iter()
-                        .any(|entry| entry.patch == name_of(&patch.metadata))))
+                    || recorded().any(|name| name == name_of(&patch.metadata))))
                 || machines(patch).iter().any(is_unsent)
         });
         names.extend(edited.map(|patch| name_of(&patch.metadata)));
-        let recorded = ichor_machine_config::on_record(machine)
-            .iter()
-            .map(|entry| entry.patch.as_str());
-        names.extend(recorded.filter(|name| {
+        names.extend(recorded().filter(|name| {
             !name.is_empty() && own().all(|patch| name_of(&patch.metadata) != *name)
         }));
     }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use ichor_api::reason::Reason;
+use ichor_fleet::patch::settle_time;
 use ichor_text::abridged;
-use k8s_openapi::jiff::SignedDuration;
 
 use crate::{Finding, Group, Subject};
 
@@ -68,14 +68,8 @@ pub(super) fn no_progress<'a>(found: &[Finding<'_>], group: &Group<'a>) -> Optio
     let last = changes
         .chain(status.removals.iter().map(|removal| &removal.finished_at))
         .max();
-    let settle = cluster
-        .spec
-        .configuration
-        .as_ref()
-        .and_then(|c| c.settle.as_ref()?.parse().ok());
-    let chosen = settle
-        .map_or(Duration::ZERO, SignedDuration::unsigned_abs)
-        .saturating_add(cluster.rollout().delay());
+    let settle = settle_time(cluster, &[], [Duration::ZERO; 2]);
+    let chosen = settle.saturating_add(cluster.rollout().delay());
     let names: Vec<_> = current
         .iter()
         .map(|finding| finding.name.as_str())

@@ -4,6 +4,7 @@ use ichor_api::TalosMachine;
 use ichor_api::conditions::{EXTENSIONS_LOST, IMAGE_CHANGED, ImageReason};
 use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType, TalosHistoryStatus, TalosTarget};
 use ichor_api::obstacle::Obstacle;
+use ichor_api::reason::Reason;
 use ichor_api::upgrade::Component;
 use ichor_rules::availability::is_off;
 use ichor_rules::membership::is_member;
@@ -83,11 +84,8 @@ fn changed(machine: &TalosMachine) -> Option<ChangeRecord> {
     };
     (change.machines, change.done, change.total) = (vec![name.to_owned()], 1, 1);
     (change.finished_at, change.result) = (Some(at.clone()), Some(ChangeResult::Complete));
-    change.cause = machine.condition(EXTENSIONS_LOST).map(|lost| {
-        let mut cause = Obstacle::new(ichor_api::reason::Reason::ExtensionsLost, "").on(name);
-        cause.message.clone_from(&lost.message);
-        cause
-    });
+    let lost = machine.condition(EXTENSIONS_LOST);
+    change.cause = lost.map(|lost| Obstacle::new(Reason::ExtensionsLost, &lost.message).on(name));
     bound(&mut change);
     Some(change)
 }

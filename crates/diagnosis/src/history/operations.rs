@@ -117,7 +117,8 @@ impl<'g> Log<'_, 'g> {
         };
         let progress = Progress::of(operation, self.group);
         let mut rows = progress.machines();
-        rows.sort_by_key(|row| !row.iter().all(|step| step.is_done()));
+        let is_done = |row: &[&Step<'_>]| row.iter().all(|step| step.is_done());
+        rows.sort_by_key(|row| !is_done(row));
         let has_begun = |step: &&Step<'_>| {
             step.is_done() || step.entry.is_some_and(|entry| entry.started_at.is_some())
         };
@@ -126,11 +127,7 @@ impl<'g> Log<'_, 'g> {
             .filter(|row| row.iter().any(has_begun))
             .map(|row| row[0].machine.clone())
             .collect();
-        change.done = number(
-            rows.iter()
-                .filter(|row| row.iter().all(|step| step.is_done()))
-                .count(),
-        );
+        change.done = number(rows.iter().filter(|row| is_done(row)).count());
         change.total = number(rows.len());
         if single_machine(operation).is_some() {
             (change.machines, change.total) = (new.machines, new.total);

@@ -61,6 +61,7 @@ impl PatchSummary {
             .and(patch.status.as_ref())
             .and_then(|s| s.applied)
             .unwrap_or_default();
+        let is_pending = |machine: &PatchedMachine| machine.state != PatchState::Applied;
         let refusal = all.iter().find(|own| own.state == PatchState::Refused);
         let uid = meta.uid.as_deref().unwrap_or_default();
         let generation = meta.generation.unwrap_or_default();
@@ -93,14 +94,9 @@ impl PatchSummary {
                         Some(ConfigurationReason::Sending | ConfigurationReason::NotWell)
                     )
             }),
-            pending: names(|own| own.state != PatchState::Applied),
+            pending: names(is_pending),
             done,
-            total: done
-                + number(
-                    all.iter()
-                        .filter(|own| own.state != PatchState::Applied)
-                        .count(),
-                ),
+            total: done + number(all.iter().filter(|m| is_pending(m)).count()),
         }
     }
 }
@@ -191,13 +187,11 @@ impl<'g> Log<'_, 'g> {
             Some(reason) if !is_rolling_out => {
                 let cause = match &patch.refusal {
                     Some((reason, machine)) => {
-                        let mut cause = Obstacle::new(*reason, "").on(machine);
                         let failed = self
                             .group
                             .machine(machine)
                             .and_then(|m| failed_trial(m, &patch.name));
-                        cause.message = failed.unwrap_or_default();
-                        cause
+                        Obstacle::new(*reason, failed.unwrap_or_default()).on(machine)
                     }
                     None => Obstacle::new(reason, ""),
                 };
