@@ -4,7 +4,7 @@
 //! `spec.drain.skipSelector` is an error. Unlike Kubernetes, this parser rejects the empty list
 //! `()` and accepts a signed number after `<` or `>`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// An invalid label selector.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,15 +50,12 @@ impl LabelQuery {
     /// Parses `selector`. Returns `None` if it is empty: kubectl treats an empty `--selector` as
     /// unset, and an empty `skipSelector` must not skip every pod.
     pub fn parse(selector: &str) -> Result<Option<Self>, SelectorError> {
-        let requirements = Parser {
-            tokens: tokens(selector),
-            position: 0,
-        }
-        .requirements()
-        .map_err(|why| SelectorError {
-            selector: selector.to_owned(),
-            why,
-        })?;
+        let requirements = Parser::new(selector)
+            .requirements()
+            .map_err(|why| SelectorError {
+                selector: selector.to_owned(),
+                why,
+            })?;
         Ok((!requirements.is_empty()).then_some(Self { requirements }))
     }
 
@@ -70,95 +67,64 @@ impl LabelQuery {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Token {
-    Word(String),
-    Symbol(&'static str),
-    Unknown(String),
-}
-
 fn is_symbol(c: char) -> bool {
     matches!(c, '=' | '!' | '(' | ')' | ',' | '>' | '<')
 }
 
-fn tokens(text: &str) -> Vec<Token> {
-    const SYMBOLS: [&str; 9] = ["==", "!=", "=", "!", "(", ")", ",", ">", "<"];
-    let mut rest = text;
-    let mut found = Vec::new();
-    loop {
-        rest = rest.trim_start_matches([' ', '\t', '\r', '\n']);
-        let Some(first) = rest.chars().next() else {
-            return found;
-        };
-        if is_symbol(first) {
-            let symbol = SYMBOLS.into_iter().find(|s| rest.starts_with(s));
-            found.push(match symbol {
-                Some(symbol) => Token::Symbol(symbol),
-                None => Token::Unknown(first.to_string()),
-            });
-            rest = &rest[symbol.map_or(first.len_utf8(), str::len)..];
-        } else {
-            let end = rest
-                .find(|c: char| is_symbol(c) || matches!(c, ' ' | '\t' | '\r' | '\n'))
-                .unwrap_or(rest.len());
-            found.push(Token::Word(rest[..end].to_owned()));
-            rest = &rest[end..];
+struct Parser<'s> {
+    /// The symbols and words that have not been read yet.
+    tokens: VecDeque<&'s str>,
+}
+
+impl<'s> Parser<'s> {
+    fn new(selector: &'s str) -> Self {
+        let mut tokens = VecDeque::new();
+        for mut rest in selector.split([' ', '\t', '\r', '\n']) {
+            while !rest.is_empty() {
+                let length = match rest.find(is_symbol) {
+                    Some(0) if rest.starts_with("==") || rest.starts_with("!=") => 2,
+                    Some(0) => 1,
+                    end => end.unwrap_or(rest.len()),
+                };
+                tokens.push_back(&rest[..length]);
+                rest = &rest[length..];
+            }
         }
-    }
-}
-
-struct Parser {
-    tokens: Vec<Token>,
-    position: usize,
-}
-
-impl Parser {
-    fn peek(&self) -> Option<&Token> {
-        self.tokens.get(self.position)
+        Self { tokens }
     }
 
-    fn at(&self, symbol: &str) -> bool {
-        matches!(self.peek(), Some(Token::Symbol(s)) if *s == symbol)
+    fn at(&self, token: &str) -> bool {
+        self.tokens.front().is_some_and(|next| *next == token)
     }
 
-    fn take(&mut self, symbol: &str) -> bool {
-        let found = self.at(symbol);
-        self.position += usize::from(found);
-        found
+    fn take(&mut self, token: &str) -> bool {
+        self.tokens.pop_front_if(|next| *next == token).is_some()
     }
 
     /// A word; `in` and `notin` are words too where a key or value is expected.
     fn word(&mut self) -> Option<String> {
-        let Some(Token::Word(word)) = self.peek() else {
-            return None;
-        };
-        let word = word.clone();
-        self.position += 1;
-        Some(word)
+        let word = self
+            .tokens
+            .pop_front_if(|next| !next.starts_with(is_symbol));
+        word.map(str::to_owned)
     }
 
     fn here(&self) -> String {
-        match self.peek() {
+        match self.tokens.front() {
             None => "the end of the selector".to_owned(),
-            Some(Token::Word(word) | Token::Unknown(word)) => format!("{word:?}"),
-            Some(Token::Symbol(symbol)) => format!("{symbol:?}"),
+            Some(token) => format!("{token:?}"),
         }
     }
 
     fn requirements(mut self) -> Result<Vec<Requirement>, String> {
         let mut found = Vec::new();
-        if self.peek().is_none() {
-            return Ok(found);
-        }
-        loop {
-            found.push(self.requirement()?);
-            if self.peek().is_none() {
-                return Ok(found);
-            }
-            if !self.take(",") {
+        while !self.tokens.is_empty() {
+            if !found.is_empty() && !self.take(",") {
                 return Err(format!("expected a comma, found {}", self.here()));
             }
+            found.push(self.requirement()?);
         }
+        Ok(found)
     }
 
     fn requirement(&mut self) -> Result<Requirement, String> {
@@ -170,41 +136,25 @@ impl Parser {
         if absent {
             return Ok(Requirement::DoesNotExist(key));
         }
-        match self.peek().cloned() {
-            None | Some(Token::Symbol(",")) => Ok(Requirement::Exists(key)),
-            Some(Token::Symbol("=" | "==")) => {
-                self.position += 1;
-                Ok(Requirement::In(key, [self.exact_value()?].into()))
-            }
-            Some(Token::Symbol("!=")) => {
-                self.position += 1;
-                Ok(Requirement::NotIn(key, [self.exact_value()?].into()))
-            }
-            Some(Token::Symbol(">")) => {
-                self.position += 1;
-                Ok(Requirement::GreaterThan(key, self.number()?))
-            }
-            Some(Token::Symbol("<")) => {
-                self.position += 1;
-                Ok(Requirement::LessThan(key, self.number()?))
-            }
-            Some(Token::Word(word)) if word == "in" => {
-                self.position += 1;
-                Ok(Requirement::In(key, self.value_list()?))
-            }
-            Some(Token::Word(word)) if word == "notin" => {
-                self.position += 1;
-                Ok(Requirement::NotIn(key, self.value_list()?))
-            }
-            Some(_) => Err(format!(
-                "expected an operator (=, ==, !=, in, notin, <, >) after {key:?}, found {}",
-                self.here()
+        if self.tokens.is_empty() || self.at(",") {
+            return Ok(Requirement::Exists(key));
+        }
+        let operator = self.tokens.pop_front().unwrap_or_default();
+        match operator {
+            "=" | "==" => Ok(Requirement::In(key, [self.exact_value()?].into())),
+            "!=" => Ok(Requirement::NotIn(key, [self.exact_value()?].into())),
+            ">" => Ok(Requirement::GreaterThan(key, self.number()?)),
+            "<" => Ok(Requirement::LessThan(key, self.number()?)),
+            "in" => Ok(Requirement::In(key, self.value_list()?)),
+            "notin" => Ok(Requirement::NotIn(key, self.value_list()?)),
+            _ => Err(format!(
+                "expected an operator (=, ==, !=, in, notin, <, >) after {key:?}, found {operator:?}"
             )),
         }
     }
 
     fn exact_value(&mut self) -> Result<String, String> {
-        if self.peek().is_none() || self.at(",") {
+        if self.tokens.is_empty() || self.at(",") {
             return Ok(String::new());
         }
         let Some(value) = self.word() else {
@@ -259,14 +209,8 @@ fn is_name(text: &str) -> bool {
 fn is_dns_subdomain(text: &str) -> bool {
     text.len() <= 253
         && text.split('.').all(|part| {
-            let bytes = part.as_bytes();
-            let edge =
-                |b: Option<&u8>| b.is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
-            edge(bytes.first())
-                && edge(bytes.last())
-                && bytes
-                    .iter()
-                    .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-')
+            let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
+            !part.is_empty() && part.trim_matches('-') == part && part.bytes().all(is_allowed)
         })
 }
 
