@@ -5,6 +5,7 @@
 
 use ichor_api::names::CREDENTIALS;
 use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt as _;
 
 use ichor_text::shell::Command;
 
@@ -41,10 +42,8 @@ impl Purpose {
 ///
 /// Errors: a message with the command that adds the label.
 pub fn is_for(secret: &Secret, purpose: Purpose) -> Result<(), String> {
-    let label = secret.metadata.labels.iter().flatten();
-    let marked = label
-        .into_iter()
-        .any(|(key, value)| key == CREDENTIALS && value == purpose.as_str());
+    let label = secret.labels().get(CREDENTIALS);
+    let marked = label.is_some_and(|value| value == purpose.as_str());
     if marked || (purpose == Purpose::Talos && is_of_talos(secret)) {
         return Ok(());
     }
@@ -62,8 +61,7 @@ pub fn is_for(secret: &Secret, purpose: Purpose) -> Result<(), String> {
 }
 
 fn is_of_talos(secret: &Secret) -> bool {
-    let owners = secret.metadata.owner_references.iter().flatten();
-    owners.into_iter().any(|owner| {
+    secret.owner_references().iter().any(|owner| {
         owner.api_version == "talos.dev/v1alpha1"
             && owner.kind == "ServiceAccount"
             && owner.controller == Some(true)

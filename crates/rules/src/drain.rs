@@ -20,6 +20,7 @@ use ichor_api::names;
 use ichor_api::reason::Reason;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::ResourceExt as _;
 use std::time::Duration;
 
 /// The annotation that the kubelet sets on the mirror pod of a static pod.
@@ -178,10 +179,8 @@ pub fn controller(pod: &Pod) -> Option<&OwnerReference> {
 pub fn is_agent_pod(pod: &Pod, namespace: &str) -> bool {
     pod.metadata.namespace.as_deref() == Some(namespace)
         && pod
-            .metadata
-            .labels
-            .as_ref()
-            .and_then(|l| l.get("app.kubernetes.io/name"))
+            .labels()
+            .get("app.kubernetes.io/name")
             .is_some_and(|name| name == names::AGENT_APP)
 }
 
@@ -207,11 +206,7 @@ pub fn classify(pod: &Pod, policy: &DrainPolicy, context: DrainContext) -> Dispo
     if controller.is_some_and(|o| o.kind == "DaemonSet" && o.api_version == "apps/v1") {
         return Disposition::Skip(SkipReason::DaemonSet);
     }
-    if meta
-        .annotations
-        .as_ref()
-        .is_some_and(|a| a.contains_key(MIRROR_ANNOTATION))
-    {
+    if pod.annotations().contains_key(MIRROR_ANNOTATION) {
         return Disposition::Skip(SkipReason::Mirror);
     }
     if matches!(

@@ -1,6 +1,6 @@
 //! Which requests `spec.mode: Observe` refuses, and how that is reported.
 
-use ichor_api::conditions::{MachineReadyReason, NODE_READY, READY};
+use ichor_api::conditions::{MachineReadyReason, NODE_READY};
 use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation};
 use ichor_text::shell::Command;
 use serde_json::json;
@@ -44,14 +44,12 @@ pub fn allows(operation: &TalosOperation) -> bool {
 /// TalosMachine only ends the reports about it.
 pub fn has_left(cluster: &TalosCluster, machine: &TalosMachine) -> bool {
     use MachineReadyReason::{Maintenance, NodeUnreachable};
-    let ready = machine.condition(READY);
     let etcd = cluster.status.as_ref().and_then(|s| s.etcd.as_ref());
     let is_listed = etcd.is_none_or(|etcd| {
         let mut members = etcd.members.iter();
         members.any(|member| member.machine == machine.metadata.name)
     });
-    let reason = ready.and_then(|ready| MachineReadyReason::of(ready.reason));
-    matches!(reason, Some(Maintenance | NodeUnreachable))
+    matches!(machine.ready_reason(), Some(Maintenance | NodeUnreachable))
         && machine
             .condition(NODE_READY)
             .is_some_and(|node| node.status == ConditionStatus::False)
@@ -70,6 +68,7 @@ pub fn refuses_removal(cluster: &TalosCluster, machine: &TalosMachine) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ichor_api::conditions::READY;
 
     #[test]
     fn only_a_machine_that_has_left_can_be_deleted_in_observe_mode() {

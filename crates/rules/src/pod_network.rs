@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use ichor_api::names::AGENT_APP;
 use ichor_api::recovery::PodEndpoint;
 use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
 
 use crate::drain::workloads::node_of;
 
@@ -22,10 +23,7 @@ pub fn endpoint(pod: &Pod) -> Option<PodEndpoint> {
     {
         return None;
     }
-    let app = metadata
-        .labels
-        .as_ref()
-        .and_then(|labels| labels.get("app.kubernetes.io/name"));
+    let app = pod.labels().get("app.kubernetes.io/name");
     let port = if app.is_some_and(|app| app == AGENT_APP) {
         AGENT_PORT
     } else {

@@ -4,6 +4,7 @@ use ichor_api::machine::BudgetStatus;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kube::ResourceExt as _;
 use kube::core::{Selector, SelectorExt as _};
 
 use super::Operator;
@@ -43,8 +44,7 @@ fn selects(selector: Option<&LabelSelector>, pod: &Pod) -> bool {
     let Ok(query) = Selector::try_from(selector.clone()) else {
         return false;
     };
-    let none = std::collections::BTreeMap::new();
-    readable && query.matches(pod.metadata.labels.as_ref().unwrap_or(&none))
+    readable && query.matches(pod.labels())
 }
 
 /// The PodDisruptionBudgets that cover `pod`, in the order given.
@@ -86,6 +86,11 @@ pub(super) fn never_allows(budget: &PodDisruptionBudget) -> bool {
     status.is_some_and(|s| s.expected_pods > 0 && s.desired_healthy >= s.expected_pods)
 }
 
+fn releases_unready_pods(budget: &PodDisruptionBudget) -> bool {
+    let spec = budget.spec.as_ref();
+    spec.and_then(|s| s.unhealthy_pod_eviction_policy.as_deref()) == Some("AlwaysAllow")
+}
+
 /// The predicted response of the eviction API.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Forecast<'b> {
@@ -113,13 +118,9 @@ pub fn forecast<'b>(pod: &Pod, budgets: &'b [PodDisruptionBudget]) -> Forecast<'
     };
     let status = budget.status.clone().unwrap_or_default();
     if !is_ready(pod) {
-        let policy = budget
-            .spec
-            .as_ref()
-            .and_then(|s| s.unhealthy_pod_eviction_policy.as_deref());
         let healthy =
             status.current_healthy >= status.desired_healthy && status.desired_healthy > 0;
-        if policy == Some("AlwaysAllow") || healthy {
+        if releases_unready_pods(budget) || healthy {
             return Forecast::Free;
         }
     }
@@ -133,12 +134,8 @@ pub fn forecast<'b>(pod: &Pod, budgets: &'b [PodDisruptionBudget]) -> Forecast<'
 /// Whether `budget` allows the eviction of `pod` because it requires less than `before`. More healthy
 /// pods do not count, because the end of a drain can cause them.
 pub fn is_relaxed(budget: &PodDisruptionBudget, before: &BudgetStatus, pod: &Pod) -> bool {
-    let policy = budget
-        .spec
-        .as_ref()
-        .and_then(|s| s.unhealthy_pod_eviction_policy.as_deref());
     let requires_less = blocked_by(budget).desired < before.desired
-        || (policy == Some("AlwaysAllow") && !is_ready(pod));
+        || (releases_unready_pods(budget) && !is_ready(pod));
     requires_less
         && !matches!(
             forecast(pod, std::slice::from_ref(budget)),
@@ -220,11 +217,7 @@ fn explain_cause(budget: &PodDisruptionBudget, is_pod_ready: bool, is_rook: bool
 
 /// Whether the pod is one of Ceph's daemons.
 pub fn is_rook(pod: &Pod) -> bool {
-    let app = pod
-        .metadata
-        .labels
-        .as_ref()
-        .and_then(|labels| labels.get("app"));
+    let app = pod.labels().get("app");
     app.is_some_and(|app| app.starts_with("rook-ceph-"))
 }
 
