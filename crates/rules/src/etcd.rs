@@ -156,11 +156,7 @@ impl Members {
                 reachable.map(|report| report.applied_index).max()
             });
         let reported = reports.values().flatten().flat_map(|r| &r.alarms);
-        let alarms: Vec<Alarm> = reported
-            .copied()
-            .collect::<BTreeSet<_>>()
-            .into_iter()
-            .collect();
+        let alarms = Vec::from_iter(reported.copied().collect::<BTreeSet<_>>());
         let all = list
             .iter()
             .map(|listed| {
@@ -309,15 +305,6 @@ pub fn end_alarms(members: &Members) -> Option<String> {
             .iter()
             .any(|a| a.kind == kind && a.member_id == id)
     };
-    let talosctl = |member: &Member, command: &'static str| {
-        let node = member.listed.peer_urls.first();
-        let node = node.map_or("NODE", |url| host(url));
-        Command::new("talosctl")
-            .flag("-n", node)
-            .words("etcd")
-            .words(command)
-            .to_string()
-    };
     let mut steps = Vec::new();
     if members.alarms.iter().all(|a| a.kind == AlarmKind::NoSpace) {
         return Some(
@@ -339,7 +326,11 @@ pub fn end_alarms(members: &Members) -> Option<String> {
         .all
         .iter()
         .filter(|m| !raised(AlarmKind::Corrupt, m));
-    steps.extend(sound.next().map(|m| talosctl(m, "alarm disarm")));
+    if let Some(member) = sound.next() {
+        let node = member.listed.peer_urls.first();
+        let talosctl = Command::new("talosctl").flag("-n", node.map_or("NODE", |url| host(url)));
+        steps.push(talosctl.words("etcd alarm disarm").to_string());
+    }
     Some(format!(
         "etcd rejects writes while an alarm is active. Fix the alarm in this order: {}",
         steps.join("; ")
@@ -389,7 +380,7 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
         LiveEtcd::NoList {
             endpoints,
             no_leader_for_long,
-        } => return no_list(endpoints, *no_leader_for_long),
+        } => return no_list(Rule::LiveEtcd, endpoints, *no_leader_for_long),
     };
     let name = target.machine;
     let listed = target.member_id.and_then(|id| members.by_id(id));
@@ -593,11 +584,11 @@ pub fn answers(endpoints: &[(String, String)]) -> String {
         .join("; ")
 }
 
-fn no_list(endpoints: &[(String, String)], no_leader_for_long: bool) -> Check {
+fn no_list(rule: Rule, endpoints: &[(String, String)], no_leader_for_long: bool) -> Check {
     let asked = answers(endpoints);
     if no_leader_for_long {
         return Check::refuse(
-            Rule::LiveEtcd,
+            rule,
             BlockedReason::QuorumLost,
             None,
             format!(
@@ -606,7 +597,7 @@ fn no_list(endpoints: &[(String, String)], no_leader_for_long: bool) -> Check {
         );
     }
     Check::wait(
-        Rule::LiveEtcd,
+        rule,
         BlockedReason::EtcdUnreachable,
         None,
         format!(
@@ -703,12 +694,7 @@ pub fn away(etcd: &LiveEtcd, target: Target<'_>, overridden: bool) -> Check {
         LiveEtcd::NoList {
             endpoints,
             no_leader_for_long,
-        } => {
-            return Check {
-                rule: Rule::Away,
-                ..no_list(endpoints, *no_leader_for_long)
-            };
-        }
+        } => return no_list(Rule::Away, endpoints, *no_leader_for_long),
     };
     let voters = members.voters().count();
     let majority = voters / 2 + 1;

@@ -61,18 +61,14 @@ pub fn owners_on_record(machines: &[TalosMachine]) -> (BTreeMap<u64, String>, Ve
     }
     let mut owners = BTreeMap::new();
     let mut contested = Vec::new();
-    for (member_id, mut claimed_by) in claims {
-        match claimed_by.pop() {
-            Some(owner) if claimed_by.is_empty() => {
-                owners.insert(member_id, owner);
-            }
-            last => {
-                claimed_by.extend(last);
-                contested.push(Contested {
-                    member_id,
-                    claimed_by,
-                });
-            }
+    for (member_id, claimed_by) in claims {
+        if let [owner] = &claimed_by[..] {
+            owners.insert(member_id, owner.clone());
+        } else {
+            contested.push(Contested {
+                member_id,
+                claimed_by,
+            });
         }
     }
     (owners, contested)
