@@ -10,6 +10,7 @@ use ichor_api::target::MachineTarget;
 use ichor_api::upgrade::{Component, UpgradeRequest};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot;
+use ichor_rollout::standing::age;
 use ichor_rollout::{Change, Gate, Hold, Kind, Machine, State};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -180,8 +181,4 @@ pub fn delay_left(healthy_for: Duration, delay: Duration) -> Duration {
 
 pub(crate) fn is_delaying(finished_at: Option<&Time>, delay: Duration, now: Timestamp) -> bool {
     finished_at.is_some_and(|at| !delay_left(age(at, now), delay).is_zero())
-}
-
-fn age(time: &Time, now: Timestamp) -> Duration {
-    now.duration_since(time.0).try_into().unwrap_or_default()
 }

@@ -185,7 +185,7 @@ impl Installer {
 }
 
 /// The repository and the tag.
-fn split(image: &str) -> (&str, Option<&str>) {
+pub(crate) fn split(image: &str) -> (&str, Option<&str>) {
     let name = image.split_once('@').map_or(image, |(name, _)| name);
     match name.rsplit_once(':') {
         Some((repository, tag)) if !tag.contains('/') => (repository, Some(tag)),

@@ -114,11 +114,8 @@ pub enum PathError {
 
 /// The repository, the tag without its variant, and the kubelet's variant.
 fn split(image: &str) -> (&str, &str, &str) {
-    let name = image.split_once('@').map_or(image, |(name, _)| name);
-    let (repository, tag) = name
-        .rsplit_once(':')
-        .filter(|(_, tag)| !tag.contains('/'))
-        .unwrap_or((name, ""));
+    let (repository, tag) = crate::image::split(image);
+    let tag = tag.unwrap_or_default();
     let version = ["-fat", "-slim"]
         .iter()
         .find_map(|variant| tag.strip_suffix(variant))

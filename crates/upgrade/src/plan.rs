@@ -398,12 +398,7 @@ impl Planner<'_> {
         let mut history = self.cluster.upgrade_history().iter();
         let last = history.rfind(|record| {
             record.component == Component::Kubernetes
-                && record
-                    .to
-                    .as_deref()
-                    .and_then(|to| to.parse::<Version>().ok())
-                    .as_ref()
-                    == Some(version)
+                && running::parse(record.to.as_deref()).as_ref() == Some(version)
         });
         last.is_some_and(|record| record.outcome != Some(UpgradeOutcome::Complete))
     }

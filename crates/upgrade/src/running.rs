@@ -4,12 +4,9 @@ use crate::blocker::unreported;
 use ichor_api::TalosMachine;
 use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::Component;
+pub(crate) use ichor_rollout::stored::name_of as name;
 
 use crate::Version;
-
-pub(crate) fn name(machine: &TalosMachine) -> &str {
-    machine.metadata.name.as_deref().unwrap_or_default()
-}
 
 /// The machine's Talos version.
 pub fn talos(machine: &TalosMachine) -> Result<Version, Obstacle> {
@@ -55,6 +52,6 @@ pub fn has_own_staged(machine: &TalosMachine) -> bool {
     entries.any(|entry| entry.boot_id.is_some()) && machine.waits_for_boot()
 }
 
-fn parse(text: Option<&str>) -> Option<Version> {
+pub(crate) fn parse(text: Option<&str>) -> Option<Version> {
     text?.parse().ok()
 }

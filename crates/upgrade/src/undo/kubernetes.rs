@@ -10,10 +10,8 @@ use crate::running::{self, name};
 
 impl<'a> Facts<'a> {
     pub(super) fn kubernetes(&self, subject: Subject<'a>) -> Result<Part, Refusal> {
-        let (target, highest) = (
-            self.target(Kubernetes),
-            self.range(Kubernetes).map(|all| all.1),
-        );
+        let target = self.target(Kubernetes);
+        let (lowest, highest) = self.range(Kubernetes).unzip();
         let Subject::Change(change) = subject else {
             let is_outside = self.reverted(Kubernetes).is_none();
             return match target
@@ -42,7 +40,7 @@ impl<'a> Facts<'a> {
             return Err(Refusal::Replaced(later.name.clone()));
         }
         let from = parse(attempts[0].from.as_ref());
-        let from = from.or_else(|| Some(self.range(Kubernetes).filter(|_| !has_begun)?.0));
+        let from = from.or(lowest.filter(|_| !has_begun));
         let version = reverted.or(from).ok_or(Refusal::Unrecorded)?;
         match version.cmp(&to) {
             std::cmp::Ordering::Greater => return Err(Refusal::IsReturn),
