@@ -47,6 +47,17 @@ pub struct Kept {
     pub copying: bool,
 }
 
+impl Kept {
+    fn new(claim: String, what: String, copying: bool) -> Self {
+        Self {
+            claim,
+            what,
+            pods: Vec::new(),
+            copying,
+        }
+    }
+}
+
 impl std::fmt::Display for Kept {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} ({}", printable(&self.claim), printable(&self.what))?;
@@ -92,12 +103,7 @@ impl Seen {
         if found.verdict != Answer::Lost {
             return self.others.push(found);
         }
-        self.kept.push(Kept {
-            claim: found.name,
-            what: found.message,
-            pods: Vec::new(),
-            copying: false,
-        });
+        self.kept.push(Kept::new(found.name, found.message, false));
     }
 
     fn offer(&mut self, evacuation: Evacuation) {
@@ -108,12 +114,11 @@ impl Seen {
 
     /// Adds the user volumes that the wipe of `machine` destroys.
     pub fn add_wiped(&mut self, machine: &str, volumes: &[WipedVolume]) {
-        self.kept.extend(volumes.iter().map(|volume| Kept {
-            claim: format!("{machine}:{}", volume.name),
-            what: volume.cause.describe().to_owned(),
-            pods: Vec::new(),
-            copying: false,
-        }));
+        for volume in volumes {
+            let name = format!("{machine}:{}", volume.name);
+            let what = volume.cause.describe().to_owned();
+            self.kept.push(Kept::new(name, what, false));
+        }
     }
 
     /// Only warns of the [`Self::pools`], for a machine that is already dead, or that joins again.

@@ -215,12 +215,10 @@ impl Reads<'_> {
                 self.seen.add(denied);
             }
             Err(error) if error.is_forbidden() => self.seen.unseen.push(not_allowed(&what)),
-            Err(error) if volumes.is_empty() => self.seen.kept.push(Kept {
-                claim: what,
-                what: format!("the list failed: {}", error.cause()),
-                pods: Vec::new(),
-                copying: true,
-            }),
+            Err(error) if volumes.is_empty() => {
+                let cause = format!("the list failed: {}", error.cause());
+                self.seen.kept.push(Kept::new(what, cause, true));
+            }
             Err(error) => {
                 let cause = format!("failed to list {what}: {}", error.cause());
                 self.seen

@@ -77,12 +77,8 @@ impl Store {
     /// A volume whose replicas could be on any machine, because the store does not report them.
     pub(super) fn unlocated(self, volume: &PersistentVolume, cause: &str) -> Option<Kept> {
         let (namespace, claim) = claim_of(volume)?;
-        Some(Kept {
-            claim: format!("{namespace}/{claim}"),
-            what: format!("{self:?} volume whose replicas cannot be located: {cause}"),
-            pods: Vec::new(),
-            copying: true,
-        })
+        let what = format!("{self:?} volume whose replicas cannot be located: {cause}");
+        Some(Kept::new(format!("{namespace}/{claim}"), what, true))
     }
 
     /// A volume that the store has no resources for. A released volume does not block, because it
@@ -212,6 +208,11 @@ pub(super) fn handle(volume: &PersistentVolume) -> &str {
     csi.map_or("", |csi| &csi.volume_handle)
 }
 
+fn attribute<'v>(volume: &'v PersistentVolume, key: &str) -> Option<&'v String> {
+    let csi = volume.spec.as_ref()?.csi.as_ref()?;
+    csi.volume_attributes.as_ref()?.get(key)
+}
+
 pub(super) fn full_name(object: &Value) -> String {
     let namespace = text(object, "/metadata/namespace");
     format!("{namespace}/{}", text(object, "/metadata/name"))
@@ -235,35 +236,23 @@ fn mayastor(volumes: &[&PersistentVolume], pools: &[Value], here: &Here) -> Vec<
     let offline = pools
         .iter()
         .find(|other| !here.is(text(other, "/spec/node")) && pool_status(other) != "Online");
-    let mut kept: Vec<Kept> = volumes
-        .iter()
-        .filter(|volume| {
-            let csi = volume.spec.as_ref().and_then(|s| s.csi.as_ref());
-            let attributes = csi.and_then(|c| c.volume_attributes.as_ref());
-            let replicas = attributes.and_then(|a| a.get("repl")?.parse::<u8>().ok());
-            replicas.unwrap_or(1) <= 1
-        })
-        .filter_map(|volume| claim_of(volume))
-        .map(|(namespace, claim)| Kept {
-            claim: format!("{namespace}/{claim}"),
-            what: format!(
+    let mut kept = Vec::new();
+    for volume in volumes {
+        let replicas = attribute(volume, "repl").and_then(|number| number.parse::<u8>().ok());
+        if replicas.unwrap_or(1) <= 1 && claim_of(volume).is_some() {
+            let what = format!(
                 "Mayastor volume whose only replica may be in this machine's DiskPool {name}"
-            ),
-            pods: Vec::new(),
-            copying: false,
-        })
-        .collect();
+            );
+            kept.push(Kept::new(claim_name(volume), what, false));
+        }
+    }
     if let Some(offline) = offline {
-        kept.push(Kept {
-            what: format!(
-                "Mayastor DiskPool that may hold the last replicas, because the status of DiskPool {} is {}",
-                full_name(offline),
-                pool_status(offline)
-            ),
-            claim: name,
-            pods: Vec::new(),
-            copying: true,
-        });
+        let what = format!(
+            "Mayastor DiskPool that may hold the last replicas, because the status of DiskPool {} is {}",
+            full_name(offline),
+            pool_status(offline)
+        );
+        kept.push(Kept::new(name, what, true));
     }
     kept
 }

@@ -79,12 +79,10 @@ pub(super) fn assess(cluster: &Value, placement: &Placement, here: &Here, seen: 
         causes.push(cause);
     }
     causes.dedup();
-    seen.kept.extend(causes.first().map(|_| Kept {
-        claim: full_name(cluster),
-        what: causes.join(". "),
-        pods: Vec::new(),
-        copying,
-    }));
+    if !causes.is_empty() {
+        let kept = Kept::new(full_name(cluster), causes.join(". "), copying);
+        seen.kept.push(kept);
+    }
     let loses_redundancy = assess_pools(cluster, &osds, &other_osds, placement, seen);
     !causes.is_empty() || loses_redundancy
 }

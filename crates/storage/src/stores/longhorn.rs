@@ -36,10 +36,9 @@ pub(crate) const SHARDS: ForeignKind = ForeignKind {
 };
 
 const SETTINGS: ForeignKind = ForeignKind {
-    group: "longhorn.io",
-    version: "v1beta2",
     plural: "settings",
     kind: "Setting",
+    ..NODES
 };
 
 pub(super) fn is_healthy(replica: &Value) -> bool {
@@ -147,8 +146,7 @@ impl Disks {
                     uuid if here.is(name) => disks.own.extend([uuid.to_owned()]),
                     uuid if node.is_some_and(|node| is_usable(disk, host, node)) => {
                         disks.usable.insert(uuid.to_owned(), name.to_owned());
-                        let mut conditions = disk["conditions"].as_array().into_iter().flatten();
-                        let is_full = conditions
+                        let is_full = items(disk, "/conditions")
                             .any(|c| c["type"] == "Schedulable" && c["status"] == "False");
                         let is_cordoned =
                             node.and_then(|node| node.spec.as_ref()?.unschedulable) == Some(true);
@@ -278,12 +276,7 @@ fn assess_shards(
                 "Longhorn volume {handle}, which needs {needed} shards and has {} on other Nodes",
                 nodes.len()
             );
-            seen.kept.push(Kept {
-                claim,
-                what,
-                pods: Vec::new(),
-                copying,
-            });
+            seen.kept.push(Kept::new(claim, what, copying));
         }
     }
     Some(())
@@ -329,12 +322,8 @@ pub(super) fn assess(
                 "Longhorn volume {handle}, with no healthy replica on a Ready disk of another Node"
             ),
         };
-        seen.kept.push(Kept {
-            claim,
-            what,
-            pods: Vec::new(),
-            copying: !rebuilding.is_empty(),
-        });
+        seen.kept
+            .push(Kept::new(claim, what, !rebuilding.is_empty()));
     } else {
         seen.others.push(Assessment::new(
             &claim,

@@ -5,7 +5,7 @@ use ichor_text::count;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use serde_json::Value;
 
-use super::{Store, text};
+use super::{Store, attribute, text};
 use crate::{Answer, Assessment, UnfitPool, trim};
 
 const KINDS: [(&str, &str); 4] = [
@@ -146,16 +146,7 @@ impl Pools {
                 "the copies of Ceph's pools are unknown, because {resource} could not be listed"
             ));
         }
-        let attributes = volume.and_then(|volume| {
-            volume
-                .spec
-                .as_ref()?
-                .csi
-                .as_ref()?
-                .volume_attributes
-                .as_ref()
-        });
-        let name = |key: &str| attributes?.get(key);
+        let name = |key: &str| attribute(volume?, key);
         let needed = name("fsName").map_or([name("pool"), name("dataPool")], |filesystem| {
             [Some(filesystem), None]
         });
