@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ichor_api::machine::MachineIdentity;
 use ichor_k8s::conditions::is_ready;
 use ichor_rules::drain::claims_of;
+use ichor_rules::drain::workloads::node_of;
 use k8s_openapi::api::core::v1::{Node, NodeSelectorTerm, PersistentVolume, Pod};
 use kube::ResourceExt as _;
 
@@ -23,10 +24,8 @@ impl Here {
         let mut names: BTreeSet<_> = recorded.cloned().chain([name.to_owned()]).collect();
         // A rename from before the machine's adoption has left only a Node behind.
         let is_left_behind = |node: &Node| {
-            let info = node.status.as_ref().and_then(|s| s.node_info.as_ref());
-            let uuids = info.zip(identity.hardware_uuid.as_ref());
-            !is_ready(node)
-                && uuids.is_some_and(|(info, own)| info.system_uuid.eq_ignore_ascii_case(own))
+            let uuids = system_uuid(node).zip(identity.hardware_uuid.as_ref());
+            !is_ready(node) && uuids.is_some_and(|(uuid, known)| uuid.eq_ignore_ascii_case(known))
         };
         let own: Vec<_> = nodes
             .iter()
@@ -41,23 +40,13 @@ impl Here {
 
     /// Leaves out the earlier names under which other machines now run. `name` is the current one.
     pub(crate) fn without_successors(mut self, name: &str, nodes: &[Node]) -> Self {
-        let uuid = |node: &Node| {
-            Some(
-                node.status
-                    .as_ref()?
-                    .node_info
-                    .as_ref()?
-                    .system_uuid
-                    .clone(),
-            )
-        };
         let own = nodes
             .iter()
             .find(|node| node.name_any() == name)
-            .and_then(uuid);
+            .and_then(system_uuid);
         for other in nodes
             .iter()
-            .filter(|node| is_ready(node) && own.is_some() && uuid(node) != own)
+            .filter(|node| is_ready(node) && own.is_some() && system_uuid(node) != own)
         {
             self.names.remove(&other.name_any());
         }
@@ -70,34 +59,43 @@ impl Here {
     }
 }
 
+fn system_uuid(node: &Node) -> Option<&String> {
+    Some(&node.status.as_ref()?.node_info.as_ref()?.system_uuid)
+}
+
 /// The Node's name and its host name.
 pub(crate) fn names_of(node: &Node) -> impl Iterator<Item = &String> {
     node.metadata.name.iter().chain(node.labels().get(HOSTNAME))
 }
 
+/// The terms of the volume's node affinity.
+fn terms(volume: &PersistentVolume) -> Option<&[NodeSelectorTerm]> {
+    let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?;
+    Some(&affinity.required.as_ref()?.node_selector_terms)
+}
+
 /// The term of the volume's node affinity, if there is exactly one.
 pub(crate) fn sole_term(volume: &PersistentVolume) -> Option<&NodeSelectorTerm> {
-    let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?;
-    let terms = &affinity.required.as_ref()?.node_selector_terms;
-    terms.first().filter(|_| terms.len() == 1)
+    terms(volume).filter(|terms| terms.len() == 1)?.first()
+}
+
+/// The key and the values of each requirement with the operator `In`.
+fn selected(term: &NodeSelectorTerm) -> impl Iterator<Item = (&String, &[String])> {
+    let all = term.match_fields.iter().chain(&term.match_expressions);
+    all.flatten()
+        .filter(|e| e.operator == "In")
+        .map(|e| (&e.key, e.values.as_deref().unwrap_or_default()))
 }
 
 /// The Node to which `volume` is tied, if there is exactly one.
 pub(crate) fn sole_node<'n>(volume: &PersistentVolume, nodes: &'n [Node]) -> Option<&'n Node> {
-    let term = sole_term(volume)?;
-    let all = term
-        .match_fields
-        .iter()
-        .chain(&term.match_expressions)
-        .flatten();
-    all.filter(|e| e.operator == "In")
-        .find_map(|e| match e.values.as_deref()? {
-            [value] => nodes.iter().find(|node| {
-                names_of(node).any(|name| name == value)
-                    || (e.key == ZFS_NODE && node.labels().get(ZFS_NODE) == Some(value))
-            }),
-            _ => None,
-        })
+    selected(sole_term(volume)?).find_map(|(key, values)| match values {
+        [value] => nodes.iter().find(|node| {
+            names_of(node).any(|name| name == value)
+                || (key == ZFS_NODE && node.labels().get(ZFS_NODE) == Some(value))
+        }),
+        _ => None,
+    })
 }
 
 /// The user chooses a value for each Node.
@@ -127,22 +125,10 @@ pub(crate) fn claim_of(volume: &PersistentVolume) -> Option<(&str, &str)> {
 /// Each driver uses its own topology key, but the value is the Node's name, unlike a zone's. A
 /// local, hostPath or ZFS volume may select the Node by any of its labels.
 pub(crate) fn only_on(volume: &PersistentVolume, here: &Here) -> bool {
-    let Some(spec) = &volume.spec else {
-        return false;
-    };
     let is_path = matches!(location(volume), Location::Local);
-    let terms = spec
-        .node_affinity
-        .as_ref()
-        .and_then(|a| a.required.as_ref())
-        .map_or(&[][..], |required| &required.node_selector_terms);
+    let terms = terms(volume).unwrap_or_default();
     let is_here = |term: &NodeSelectorTerm| {
-        let fields = term.match_fields.iter().flatten();
-        let all: Vec<_> = fields
-            .chain(term.match_expressions.iter().flatten())
-            .filter(|e| e.operator == "In")
-            .map(|e| (&e.key, e.values.as_deref().unwrap_or_default()))
-            .collect();
+        let all: Vec<_> = selected(term).collect();
         let named = |(_, values): &(&String, &[String])| match values {
             [value] => here.is(value),
             _ => false,
@@ -168,11 +154,7 @@ pub(crate) fn use_of(pods: &[Pod], claim: &str, here: &Here) -> (Vec<String>, bo
         .iter()
         .filter(|pod| claims_of(pod).any(|name| name == claim))
         .collect();
-    let runs_here = |pod: &&Pod| {
-        let spec = pod.spec.as_ref();
-        spec.and_then(|s| s.node_name.as_deref())
-            .is_some_and(|node| here.is(node))
-    };
+    let runs_here = |pod: &&Pod| node_of(pod).is_some_and(|node| here.is(node));
     (
         users
             .iter()
