@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::*;
+use crate::runtime::election;
 use crate::runtime::testing::{offline, replica};
 
 /// The list of the TalosMachines of all namespaces.
