@@ -18,10 +18,9 @@ use crate::ui::io::Env;
 /// The resolved connection settings.
 #[derive(Debug)]
 pub struct Resolved {
-    /// The configuration for the client.
+    /// The configuration for the client. Its default namespace is from `-n`, otherwise from the
+    /// context, otherwise `default`.
     pub config: Config,
-    /// The namespace from `-n`, otherwise from the context, otherwise `default`.
-    pub namespace: String,
     /// The context, or the server address if no context was selected.
     pub place: String,
 }
@@ -277,17 +276,12 @@ pub async fn resolve(
     });
     config.proxy_url = proxy.transpose()?;
     let namespace = flags.namespace.clone().or(named);
-    let namespace = namespace.unwrap_or_else(|| "default".to_owned());
-    config.default_namespace.clone_from(&namespace);
+    config.default_namespace = namespace.unwrap_or_else(|| "default".to_owned());
     let place = match (&flags.server, place) {
         (None, Some(place)) => place,
         _ => config.cluster_url.to_string(),
     };
-    Ok(Resolved {
-        config,
-        namespace,
-        place,
-    })
+    Ok(Resolved { config, place })
 }
 
 async fn build(cluster: Cluster, user: AuthInfo) -> Result<Config, Error> {

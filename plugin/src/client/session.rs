@@ -121,14 +121,10 @@ struct Page<T> {
 impl Session {
     /// Creates a client from a resolved kubeconfig. Runs any credential plugin; sends no request.
     pub fn connect(resolved: Resolved, timeout: Timeout, verbosity: u8) -> Result<Self, Error> {
-        let inner = ichor_k8s::connect::multiplexed(resolved.config)?;
-        Ok(Self::over(
-            inner,
-            resolved.namespace,
-            resolved.place,
-            timeout,
-            verbosity,
-        ))
+        let Resolved { config, place } = resolved;
+        let namespace = config.default_namespace.clone();
+        let inner = ichor_k8s::connect::multiplexed(config)?;
+        Ok(Self::over(inner, namespace, place, timeout, verbosity))
     }
 
     /// A session over an existing client.

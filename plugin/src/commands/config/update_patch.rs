@@ -234,7 +234,7 @@ impl Update<'_> {
         io: &mut Io<'_>,
     ) -> Result<Option<u8>, Error> {
         let name = &self.args.name;
-        let reason = edit.rejected.as_ref().map(|(_, reason)| reason.as_str());
+        let reason = edit.rejected.as_deref();
         draft.write(
             &editor::header(&self.session.namespace, name, reason),
             &edit.shown,
@@ -264,8 +264,7 @@ impl Update<'_> {
             // Only the formatting changed, so there is nothing to write.
             return Ok(Some(edit.cancelled("no changes made", draft, io)));
         }
-        let ended = self.perform(&content, false, io).await;
-        let ended = match ended {
+        let ended = match self.perform(&content, false, io).await {
             Ok(ended) => ended,
             Err(error) => {
                 edit.comes_back(edited, error.to_string());
@@ -293,14 +292,14 @@ struct Edit {
     live: String,
     /// The text that the editor opens with, excluding the comment header.
     shown: String,
-    /// The last rejected text, and the reason.
-    rejected: Option<(String, String)>,
+    /// Why that text was rejected, if the user wrote it.
+    rejected: Option<String>,
 }
 
 impl Edit {
     fn comes_back(&mut self, edited: String, reason: String) {
-        self.shown.clone_from(&edited);
-        self.rejected = Some((edited, reason));
+        self.shown = edited;
+        self.rejected = Some(reason);
     }
 
     /// Cancels the edit and returns the exit code. Keeps any text that was rejected earlier.
@@ -318,7 +317,7 @@ impl Edit {
     /// Keeps the user's edits in the file and prints its path. If the file cannot be written,
     /// prints the edits instead.
     fn keep(&self, draft: &Draft, io: &mut Io<'_>) {
-        let Some((typed, _)) = &self.rejected else {
+        if self.rejected.is_none() {
             // The user has not edited yet, or the editor failed before the edits were read.
             if draft.read().is_ok_and(|there| there != self.shown) {
                 io.note(&draft.kept());
@@ -326,12 +325,12 @@ impl Edit {
                 draft.remove();
             }
             return;
-        };
-        match draft.write("", typed) {
+        }
+        match draft.write("", &self.shown) {
             Ok(()) => io.note(&draft.kept()),
             Err(error) => {
                 io.note(&format!("{error}. Your edited version was:"));
-                io.note_verbatim(typed);
+                io.note_verbatim(&self.shown);
             }
         }
     }
