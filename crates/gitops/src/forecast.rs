@@ -352,8 +352,8 @@ async fn parents(
         && parent.mark != ArgoCdMark::Elsewhere
     {
         let question = parent.question();
-        let mut known = found.iter().map(|(known, _)| known).chain([owner]);
-        if known.any(|known| known.question() == question) {
+        let is_parent = |known: &ArgoCdOwner| known.question() == question;
+        if is_parent(owner) || found.iter().any(|(known, _)| is_parent(known)) {
             break;
         }
         found.push((parent, ask(reader, &question).await));
