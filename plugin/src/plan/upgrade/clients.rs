@@ -8,6 +8,7 @@ use ichor_rules::drain::workloads::{Interruptions, is_primary, node_of, outline}
 use ichor_rules::drain::{Disposition, DrainContext, DrainPolicy, classify};
 use ichor_rules::membership::may_be_member;
 use ichor_text::abridged;
+use ichor_upgrade::{Hop, Minor};
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::client::resources::name_of;
@@ -23,6 +24,7 @@ pub async fn describe(
     machines: &[TalosMachine],
 ) {
     describe_api(preview, cluster, machines, &session.here());
+    describe_kubelets(preview);
     sort(preview, cluster, machines, &[]);
     if preview.plan.reboots() == 0 {
         return;
@@ -41,6 +43,19 @@ pub async fn describe(
     preview.notes.push(format!(
         "Interrupted workloads are not shown, because {cause}."
     ));
+}
+
+/// A restarted kubelet keeps the readiness of its pods only from Kubernetes 1.35.
+fn describe_kubelets(preview: &mut Preview) {
+    let resets_readiness =
+        |hop: &Hop| hop.component == Component::Kubernetes && hop.to.minor() < Minor(1, 35);
+    if preview.plan.hops.iter().any(resets_readiness) {
+        preview.notes.push(
+            "Before Kubernetes 1.35, a restarted kubelet reports its pods as not Ready until their probes succeed. \
+             A Service with one endpoint, such as a database's primary, refuses new connections meanwhile."
+                .to_owned(),
+        );
+    }
 }
 
 fn sort(preview: &mut Preview, cluster: &TalosCluster, machines: &[TalosMachine], pods: &[Pod]) {
