@@ -78,11 +78,18 @@ async fn reconcile_cluster(
     state: Arc<cluster::State>,
 ) -> Result<Option<Duration>, PassError> {
     let result = cluster::reconcile(&ctx, &state, &cluster).await;
-    if let (Err(_), Some(namespace), Some(name)) =
+    if let (Err(error), Some(namespace), Some(name)) =
         (&result, &cluster.metadata.namespace, &cluster.metadata.name)
     {
-        // Otherwise the retry would be postponed until the next regular check.
-        ctx.wake_cluster(namespace, name);
+        let observed = cluster.status.as_ref().and_then(|s| s.observed_generation);
+        let conflicts = matches!(error, PassError::Write(error) if errors::is_conflict(error));
+        if conflicts && observed != cluster.metadata.generation {
+            // An edit also makes the webhook and the backup controller write the status.
+            ctx.wake_cluster_now(namespace, name);
+        } else {
+            // Otherwise the retry would be postponed until the next regular check.
+            ctx.wake_cluster(namespace, name);
+        }
     }
     result
 }

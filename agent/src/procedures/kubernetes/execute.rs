@@ -135,7 +135,11 @@ impl UpgradeComponents<'_> {
                 );
                 let Err(why) = pulled.await else {
                     run.state.pulled = true;
-                    return Ok(Outcome::Again);
+                    if run.lock.is_held() {
+                        return Ok(Outcome::Again);
+                    }
+                    // Only the checks under the lock count, so they are not repeated before.
+                    return Box::pin(self.run_step(ctx, run, observed, Step::AcquireLock)).await;
                 };
                 outcome = Outcome::After(ctx.settings.retry / 6);
                 Report::Blocked(why)

@@ -1,5 +1,6 @@
 //! Reads the state on which one step of a machine's Kubernetes upgrade is decided.
 
+use futures::future::join_all;
 use ichor_api::kubernetes::KubernetesReason::{ConfigurationInProgress, DowntimeNotAllowed};
 use ichor_api::obstacle::Obstacle;
 use ichor_api::recovery::Recovery;
@@ -341,7 +342,7 @@ async fn check_peers(
         let message = "the upgrade would restart the only API server. To accept that, set spec.rollout.allowDowntime to true";
         return Err(Obstacle::new(DowntimeNotAllowed, message));
     }
-    for peer in &observed.peers {
+    let check = async |peer: &TalosMachine| {
         let checked = async {
             let inspection = Inspection::read(ctx, cluster, peer).await?;
             // An API server uses only the etcd member on its own machine.
@@ -356,7 +357,8 @@ async fn check_peers(
                 peer.name_any(),
                 why.message
             ))
-        })?;
-    }
-    Ok(())
+        })
+    };
+    let checks: Vec<_> = observed.peers.iter().map(check).collect();
+    join_all(checks).await.into_iter().collect()
 }
