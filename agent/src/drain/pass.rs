@@ -94,6 +94,14 @@ impl<'p> Scene<'p> {
         self.must_go.len() + self.agents.len()
     }
 
+    fn movable_agents(&self) -> Vec<AgentPod> {
+        let mut others = self.must_go.iter();
+        if others.any(|(_, disposition)| *disposition != Disposition::Terminating) {
+            return Vec::new();
+        }
+        self.agents.iter().map(|pod| AgentPod::of(pod)).collect()
+    }
+
     fn refuses(&self) -> bool {
         self.must_go
             .iter()
@@ -173,6 +181,7 @@ pub(super) async fn run(
             node_uid: None,
             again: limits.retry,
             came_back: None,
+            movable_agents: Vec::new(),
             keeps_replica: false,
             leaving: Vec::new(),
             resource_version: None,
@@ -275,7 +284,7 @@ pub(super) async fn run(
         DrainOutcome::Drained
     } else if is_cleared {
         DrainOutcome::OnlyAgentPods {
-            pods: scene.agents.iter().map(|pod| AgentPod::of(pod)).collect(),
+            pods: scene.movable_agents(),
         }
     } else if scene.refuses() {
         DrainOutcome::Refused { message: message() }
@@ -308,6 +317,7 @@ pub(super) async fn run(
         again: again(&outcome, &left, went, limits),
         came_back,
         keeps_replica: !kept.is_empty(),
+        movable_agents: scene.movable_agents(),
         leaving: scene
             .must_go
             .iter()

@@ -117,7 +117,16 @@ impl Drain<'_> {
             }
             self.state.progress = Some(pass.status.clone());
             match pass.outcome.clone() {
-                DrainOutcome::Progressing => report.report_drain(ctx, &pass, None).await?,
+                DrainOutcome::Progressing => {
+                    report.report_drain(ctx, &pass, None).await?;
+                    let (awaited, pods) = (&mut self.state.standby_awaited, &pass.movable_agents);
+                    if !pods.is_empty()
+                        && let OwnPods::HandingOver =
+                            own_pods(ctx, client, held, awaited, node, pods).await?
+                    {
+                        return Ok(Drained::Unfinished(Outcome::After(ctx.settings.retry)));
+                    }
+                }
                 DrainOutcome::Drained | DrainOutcome::NodeMissing => {
                     if self.await_volumes(ctx, &pass, report).await? {
                         return Ok(Drained::Done(pass));

@@ -1,4 +1,4 @@
-//! Moves the agent's own pods, which are the last ones on a drained Node.
+//! Moves the agent's own pods, once a drain has evicted all other pods.
 
 use std::time::Duration;
 

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use ichor_lock::clock::Clock;
 use ichor_lock::protocol::{self, Observation};
 use ichor_lock::{LeaseError, LeaseRecord, LeaseStore, LeaseWrite};
@@ -113,6 +114,8 @@ impl Election {
 
     /// Waits until this replica leads. Returns `false` if `stop` is canceled first.
     pub async fn campaign(&mut self, stop: &CancellationToken) -> bool {
+        // A leader that makes way for a drain must not leave that drain waiting for the next attempt.
+        let mut releases = self.lease.releases().boxed();
         loop {
             let result = self.try_lead().await;
             match self.note(result) {
@@ -124,6 +127,7 @@ impl Election {
             }
             tokio::select! {
                 () = stop.cancelled() => return false,
+                Some(()) = releases.next() => {}
                 () = tokio::time::sleep(self.renew) => {}
             }
         }

@@ -2,14 +2,18 @@
 //! resourceVersion that was read, so a concurrent update fails with a conflict.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::{Stream, StreamExt as _};
 use ichor_lock::{LeaseError, LeaseKey, LeaseRecord, LeaseStore, LeaseWrite};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use kube::ResourceExt as _;
 use kube::api::{Api, ApiResource, DynamicObject, ListParams, Patch};
+use kube::runtime::WatchStreamExt as _;
+use kube::runtime::watcher::watch_object;
 use serde_json::{Value, json};
 
 use super::errors::is_not_found;
@@ -58,6 +62,16 @@ impl KubeLease {
             ))
         };
         Ok(listed.iter().filter_map(open).collect())
+    }
+
+    /// Yields whenever a watch finds the Lease without a holder.
+    pub fn releases(&self) -> impl Stream<Item = ()> + use<> {
+        let is_released = |lease: DynamicObject| record(&lease).held_by().is_none();
+        watch_object(self.api.clone(), &self.key.name)
+            .default_backoff()
+            .filter_map(move |seen| {
+                ready(seen.ok().flatten().is_some_and(is_released).then_some(()))
+            })
     }
 
     /// The Lease `name` in `namespace` that locks `cluster`.

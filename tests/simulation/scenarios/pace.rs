@@ -5,9 +5,12 @@ use std::time::Duration;
 use ichor_agent::Settings;
 use serde_json::{Value, json};
 
+use super::operations::{until_complete, until_reason};
+use super::steps::{fail_requests, free, is_cordoned, protect, run_pod};
 use super::{closed_window, scenario, scenario_with};
 use crate::api::resources::{DAEMON_SET, MACHINE, NODE, OPERATION, POD};
-use crate::api::{items, text};
+use crate::api::{RequestFault, items, text};
+use crate::cases::procedures::reboot;
 use crate::clock;
 use crate::world::Topology::{self, Dedicated, Single};
 use crate::world::{World, workload};
@@ -135,6 +138,63 @@ fn next_control_plane_starts_when_the_static_pods_are_ready() {
         time_until(|| mirror().is_some_and(|pod| pod.is_ready())).await;
         assert_within(PROMPT, || is_second_cordoned(world)).await;
     });
+}
+
+#[test]
+fn a_control_plane_accepts_pods_while_its_static_pods_start() {
+    with_defaults(Dedicated, async |world| {
+        reboot_with_slow_static_pods(world).await;
+        assert!(!is_cordoned(world, "cp-1"));
+        until_complete(world, "roll").await;
+    });
+}
+
+#[test]
+fn an_edit_starts_its_upgrade_after_a_conflict_on_the_status() {
+    with_defaults(Dedicated, async |world| {
+        clock::minutes(1).await;
+        let status = ["^PUT .*/talosclusters/[^/]*/status"];
+        let conflicts = fail_requests(world, &status, RequestFault::Status(409), 2);
+        world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        assert_within(PROMPT, || !world.api.list(OPERATION).is_empty()).await;
+        assert_eq!(conflicts(), 2);
+    });
+}
+
+#[test]
+fn the_agent_moves_while_the_last_evicted_pod_terminates() {
+    // The two delays cannot both end just before the standby's next attempt to lead.
+    for delay in [10, 12] {
+        with_defaults(Topology::AllPurpose, async |world| {
+            clock::seconds(delay).await;
+            let leader = world.leader().unwrap();
+            let node = text(&leader["spec"]["nodeName"]);
+            let finalizers = |names: Value| json!({"metadata": {"finalizers": names}});
+            run_pod(world, "slow", node, finalizers(json!(["example.com/slow"]))).await;
+            protect(world, node).await;
+            reboot(world, "reboot", node);
+            until_reason(world, "reboot", "DrainFailed").await;
+            let is_leading = || world.leader().is_some_and(|pod| pod.uid() == leader.uid());
+            assert!(is_leading(), "the agent moved for a blocked drain");
+
+            free(world, node);
+            time_until(|| !is_leading()).await;
+            let vacancy = time_until(|| world.leader().is_some()).await;
+            assert!(vacancy < Duration::from_secs(1), "{vacancy:?}");
+            assert_within(PROMPT, || {
+                let pods = world.pods_on(node);
+                let mut staying = pods
+                    .iter()
+                    .filter(|pod| pod["metadata"]["deletionTimestamp"].is_null());
+                staying.all(|pod| pod.uid() != leader.uid())
+            })
+            .await;
+            assert_eq!(world.calls("Reboot"), [""; 0]);
+            let slow = world.object(POD, "slow").unwrap();
+            world.api.patch(POD, &slow, &finalizers(Value::Null));
+            until_complete(world, "reboot").await;
+        });
+    }
 }
 
 #[test]

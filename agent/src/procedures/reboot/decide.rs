@@ -162,6 +162,11 @@ pub enum Step {
     Wait {
         message: String,
     },
+    /// Uncordon the Node and wait with the lock held. Workloads use any API server, so they can
+    /// start while the control plane's static pods do.
+    AwaitStaticPods {
+        message: String,
+    },
     /// Uncordon the Node and wait without the lock. In a rollout, the machine keeps its slot.
     AwaitDaemonSets {
         message: String,
@@ -411,6 +416,7 @@ fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
 fn back(s: &Snapshot, left: &str) -> Step {
     use OperationPhase::{Complete, Failed};
     let mut recovered = s.recovered;
+    let mut accepts_pods = s.recovered;
     let missing = match &s.seen {
         Seen::Machine(answer) if answer.boot_id == left => {
             if answer.running && s.away >= s.limits.leave_boot {
@@ -474,6 +480,7 @@ fn back(s: &Snapshot, left: &str) -> Step {
             Ok(()) if let BootOutcome::Verifying(message) = &s.boot => message.clone(),
             Ok(()) if let InstallFact::Blocked(refusal) = &s.install => refusal.message.clone(),
             Ok(()) if let Some(why) = &s.static_pods => {
+                accepts_pods = true;
                 format!("waiting for the control plane's static pods: {why}")
             }
             Ok(()) => match &s.daemon_sets {
@@ -524,21 +531,24 @@ fn back(s: &Snapshot, left: &str) -> Step {
             DaemonSetFact::Failed(message) => Step::PauseForDaemonSet { message },
             DaemonSetFact::Starting(message) => Step::AwaitDaemonSets { message },
             _ if s.away < s.limits.come_back => Step::AwaitDaemonSets { message: missing },
-            _ => unhealthy(s, &missing),
+            _ => unhealthy(s, &missing, accepts_pods),
         };
     }
     if s.away >= s.limits.come_back {
-        return unhealthy(s, &missing);
+        return unhealthy(s, &missing, accepts_pods);
+    }
+    if accepts_pods {
+        return Step::AwaitStaticPods { message: missing };
     }
     Step::Wait { message: missing }
 }
 
-fn unhealthy(s: &Snapshot, missing: &str) -> Step {
+fn unhealthy(s: &Snapshot, missing: &str, accepts_pods: bool) -> Step {
     let reason = match s.seen {
         Seen::Other(_) => BlockedReason::IdentityMismatch,
         _ => BlockedReason::NodeUnreachable,
     };
-    let cordon = if s.recovered {
+    let cordon = if accepts_pods {
         ""
     } else {
         ". Its Node stays cordoned until the machine recovers"

@@ -269,6 +269,11 @@ async fn execute(
             let left = observed.snapshot.left_boot.as_deref().or(sent_to);
             Ok(await_boot(ctx, observed, left.unwrap_or_default()).await)
         }
+        Step::AwaitStaticPods { message } => {
+            // The next pass repeats a request that has failed.
+            let _ = undo_cordon(observed).await;
+            Box::pin(execute(ctx, run, observed, Step::Wait { message })).await
+        }
         Step::AwaitDaemonSets { message } => {
             undo_cordon(observed).await?;
             let status = report(ctx, observed, Running, Reason::AwaitingDaemonSets, &message);

@@ -174,7 +174,7 @@ impl Rollout {
             }
             Step::Blocked { .. } => node.entry = Entry::Pending,
             Step::Pause { .. } => world.hold = Some(Hold::Failed),
-            Step::AcquireLock | Step::Wait { .. } => {
+            Step::AcquireLock | Step::Wait { .. } | Step::AwaitStaticPods { .. } => {
                 let is_wanted =
                     || node.entry == Entry::Pending || self.schedule(world).keeps_lock();
                 if matches!(world.lock, Lock::Free | Lock::Abandoned) && is_wanted() {
