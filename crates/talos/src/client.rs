@@ -16,7 +16,7 @@ use crate::config::TalosConfig;
 use crate::error::{CallError, Kind, classify, late};
 use crate::model::{
     AlarmKind, Disk, EtcdAlarm, EtcdMember, EtcdStatus, MachineStatus, MachineType, MemberId,
-    Platform, PlatformConfig, Service, Snapshot, Stage, Version, Volume,
+    Platform, PlatformConfig, Service, Snapshot, Version, Volume,
 };
 use crate::proto::cosi::state_client::StateClient;
 use crate::proto::cosi::{GetRequest, ListRequest, WatchRequest};
@@ -469,9 +469,10 @@ impl TalosClient {
     pub async fn machine_status(&self) -> Result<MachineStatus, CallError> {
         let coordinates = at("runtime", "MachineStatuses.runtime.talos.dev", "machine");
         let status: specs::MachineStatus = self.get(&coordinates).await?.unwrap_or_default();
+        let stage = status.stage();
         let readiness = status.status.unwrap_or_default();
         Ok(MachineStatus {
-            stage: Stage::from(status.stage),
+            stage,
             ready: readiness.ready,
             unmet: readiness
                 .unmet_conditions

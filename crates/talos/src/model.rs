@@ -36,44 +36,7 @@ impl FromStr for MemberId {
 }
 
 /// A machine's lifecycle stage.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Stage {
-    /// Not reported.
-    Unknown,
-    /// Starting.
-    Booting,
-    /// Being installed.
-    Installing,
-    /// Waiting for a configuration.
-    Maintenance,
-    /// Up.
-    Running,
-    /// About to restart.
-    Rebooting,
-    /// About to power off.
-    ShuttingDown,
-    /// Being wiped.
-    Resetting,
-    /// Installing another release.
-    Upgrading,
-}
-
-impl From<i32> for Stage {
-    fn from(stage: i32) -> Self {
-        use specs::MachineStage as S;
-        match S::try_from(stage).unwrap_or(S::Unknown) {
-            S::Unknown => Self::Unknown,
-            S::Booting => Self::Booting,
-            S::Installing => Self::Installing,
-            S::Maintenance => Self::Maintenance,
-            S::Running => Self::Running,
-            S::Rebooting => Self::Rebooting,
-            S::ShuttingDown => Self::ShuttingDown,
-            S::Resetting => Self::Resetting,
-            S::Upgrading => Self::Upgrading,
-        }
-    }
-}
+pub use specs::MachineStage as Stage;
 
 impl fmt::Display for Stage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -370,7 +370,7 @@ impl Node {
                 address: inner.address,
                 powered: inner.powered,
                 cut: self.is_cut(),
-                stage: ichor_talos::Stage::from(i32::from(inner.stage)),
+                stage: inner.stage,
                 configured,
                 in_cluster: inner.powered && configured && inner.kubelet && !self.is_cut(),
                 kubelet_crashes: inner.kubelet_crashes || has_broken_kubelet,

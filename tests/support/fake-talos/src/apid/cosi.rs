@@ -203,10 +203,8 @@ fn resources(caller: &Caller, namespace: &str, kind: &str) -> Result<Vec<Resourc
                     unmet_conditions: unmet,
                 }),
             };
-            let yaml = format!(
-                "stage: {}\nstatus:\n    ready: {ready}\n    unmetConditions: []\n",
-                ichor_talos::Stage::from(i32::from(stage))
-            );
+            let yaml =
+                format!("stage: {stage}\nstatus:\n    ready: {ready}\n    unmetConditions: []\n");
             one("machine", spec.encode_to_vec(), yaml)
         }
         ("runtime", _) if let Some(all) = super::lifecycle::resources(node, kind) => Ok(all
