@@ -150,7 +150,7 @@ async fn learner_stays_a_learner_until_promoted() {
     assert_eq!(
         members
             .iter()
-            .filter(|member| member.learner && member.started())
+            .filter(|member| member.learner && !member.name.is_empty())
             .count(),
         1
     );

@@ -253,7 +253,8 @@ async fn a_reboot_after_the_leave_rejoins_under_a_new_member_id() {
         .unwrap();
     sim.until_voters(2).await;
     let etcd = client.service("etcd").await.unwrap().unwrap();
-    assert!(etcd.is_down(), "{etcd:?}");
+    let down = ["Failed", "Finished", "Waiting", "Skipped"];
+    assert!(down.contains(&etcd.state.as_str()), "{etcd:?}");
 
     client.reboot(sim.gate.permit().await, CALL).await.unwrap();
     sim.until_voters(3).await;

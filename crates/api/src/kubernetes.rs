@@ -102,13 +102,6 @@ crate::conditions::reasons! {
     }
 }
 
-impl KubernetesReason {
-    /// Whether the upgrade cannot continue for this reason.
-    pub fn blocks(self) -> bool {
-        crate::reason::Reason::from(self).is_obstacle()
-    }
-}
-
 impl TalosOperation {
     /// The target version, if this operation upgrades Kubernetes.
     pub fn kubernetes_target(&self) -> Option<&str> {

@@ -44,21 +44,6 @@ impl Default for Durations {
 pub struct DurationsError(String);
 
 impl Durations {
-    /// Divides every duration by `by` (0 counts as 1), to speed up tests.
-    #[must_use]
-    pub fn divided(self, by: u32) -> Self {
-        let by = by.max(1);
-        Self {
-            lease: self.lease / by,
-            renew: self.renew / by,
-            intent_to_renew: self.intent_to_renew / by,
-            send_within: self.send_within / by,
-            margin: self.margin / by,
-            longest: self.longest / by,
-            answer: self.answer / by,
-        }
-    }
-
     /// Rejects values with which the lock would be lost in normal operation, or a permit would
     /// outlive its Lease. Call this at startup for values that come from flags.
     ///
@@ -108,13 +93,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_are_valid_and_can_be_scaled() {
+    fn defaults_are_valid() {
         let durations = Durations::default();
         assert_eq!(durations.validate(), Ok(()));
         assert_eq!(durations.lease, Duration::from_mins(5));
-        assert_eq!(durations.divided(100).lease, Duration::from_secs(3));
-        assert_eq!(durations.divided(100).validate(), Ok(()));
-        assert_eq!(durations.divided(0), durations);
     }
 
     #[test]

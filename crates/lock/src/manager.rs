@@ -114,18 +114,6 @@ impl LockManager {
         &self.instance
     }
 
-    /// The clock used for all timing decisions.
-    #[must_use]
-    pub fn clock(&self) -> &Arc<dyn Clock> {
-        &self.process.clock
-    }
-
-    /// The lock's timing parameters.
-    #[must_use]
-    pub fn durations(&self) -> &Durations {
-        &self.process.durations
-    }
-
     /// Records an observation of the Lease from a watch or a read; `None` if it does not exist.
     ///
     /// With a watch, the wait for an expiry advances without reads. A late or out-of-order

@@ -151,13 +151,6 @@ pub struct EtcdMember {
     pub learner: bool,
 }
 
-impl EtcdMember {
-    /// Whether the member has ever started.
-    pub fn started(&self) -> bool {
-        !self.name.is_empty()
-    }
-}
-
 impl From<machine::EtcdMember> for EtcdMember {
     fn from(member: machine::EtcdMember) -> Self {
         Self {
@@ -252,16 +245,6 @@ pub struct Service {
     /// restarting it without it becoming healthy. Talos prepares a service (for etcd, joins the
     /// cluster) only before the first start, not on restarts.
     pub crash_loops: bool,
-}
-
-impl Service {
-    /// Whether the service is neither running nor starting.
-    pub fn is_down(&self) -> bool {
-        matches!(
-            self.state.as_str(),
-            "Failed" | "Finished" | "Waiting" | "Skipped"
-        )
-    }
 }
 
 impl From<machine::ServiceInfo> for Service {

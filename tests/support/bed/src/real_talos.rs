@@ -195,7 +195,7 @@ impl RealTalos {
                 .etcd_members(false)
                 .await
                 .map_err(|e| e.to_string())?;
-            let vote = members.iter().all(|m| m.started() && !m.learner);
+            let vote = members.iter().all(|m| !m.name.is_empty() && !m.learner);
             (vote && members.len() == count)
                 .then_some(())
                 .ok_or_else(|| format!("{members:?}"))
