@@ -215,7 +215,7 @@ async fn leave_lease(
         return Ok(());
     }
     let view = ClusterView::new(ctx, namespace, cluster);
-    clear_abandoned(&ctx.locks, &store, &view, &seen, operation).await
+    clear_abandoned(&ctx.locks, &store, &view, &seen, operation, false).await
 }
 
 /// Hands over every lock that this process holds to the next leader.

@@ -41,13 +41,9 @@ pub async fn clear_vanished(
     let name = cluster.metadata.name.as_deref().unwrap_or_default();
     let store = ctx.lease(namespace, name);
     let view = ClusterView::new(ctx, namespace, name);
-    let (locks, of) = (&ctx.locks, &holder.operation);
-    let cleared = if is_completed(ctx, of).await {
-        ichor_lock::clear_completed(locks, &store, &view, seen, of).await
-    } else {
-        ichor_lock::clear_abandoned(locks, &store, &view, seen, of).await
-    };
-    match cleared {
+    let ended = &holder.operation;
+    let completed = is_completed(ctx, ended).await;
+    match ichor_lock::clear_abandoned(&ctx.locks, &store, &view, seen, ended, completed).await {
         Ok(()) => {
             // The objects of these holders still exist.
             if ![Key::CONFIGURE, Key::DEFRAG, Key::ROTATE_CA]

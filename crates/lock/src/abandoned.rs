@@ -15,6 +15,9 @@ use crate::{
 /// ([`LeaseRecord::step_of`]). Only that exact record is cleared. Does nothing if the record does
 /// not name `gone`.
 ///
+/// `is_completed` means that the operation has ended after it observed the outcome of all its calls.
+/// No call can be in flight then, so the Lease of another agent need not expire first.
+///
 /// # Errors
 /// - [`AcquireError::Unsettled`] while the operation has an unsettled intent.
 /// - [`AcquireError::Held`] while a task of this process holds the lock (that task will detect the
@@ -26,30 +29,6 @@ pub async fn clear_abandoned(
     view: &dyn View,
     seen: &LeaseRecord,
     gone: &Operation,
-) -> Result<(), AcquireError> {
-    clear(manager, store, view, (seen, gone), false).await
-}
-
-/// Like [`clear_abandoned`], for an operation that has ended after it observed the outcome of all its
-/// calls. No call can be in flight, so the Lease of another agent need not expire first.
-///
-/// # Errors
-/// As for [`clear_abandoned`].
-pub async fn clear_completed(
-    manager: &LockManager,
-    store: &dyn LeaseStore,
-    view: &dyn View,
-    seen: &LeaseRecord,
-    completed: &Operation,
-) -> Result<(), AcquireError> {
-    clear(manager, store, view, (seen, completed), true).await
-}
-
-async fn clear(
-    manager: &LockManager,
-    store: &dyn LeaseStore,
-    view: &dyn View,
-    (seen, gone): (&LeaseRecord, &Operation),
     is_completed: bool,
 ) -> Result<(), AcquireError> {
     let key = store.key();

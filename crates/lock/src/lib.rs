@@ -27,7 +27,7 @@ mod store_call;
 pub mod testing;
 mod view;
 
-pub use abandoned::{clear_abandoned, clear_completed, hand_over_leftover};
+pub use abandoned::{clear_abandoned, hand_over_leftover};
 pub use acquire::{AcquireError, acquire_disruptive};
 pub use clock::{BootClock, Clock};
 pub use durations::{Durations, DurationsError};

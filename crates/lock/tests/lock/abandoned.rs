@@ -1,15 +1,13 @@
 //! Tests the release of locks whose operation no longer exists.
 
 use ichor_lock::testing::{MemoryStore, ScriptedView};
-use ichor_lock::{
-    AcquireError, LeaseError, Operation, UnsettledIntent, clear_abandoned, clear_completed,
-};
+use ichor_lock::{AcquireError, LeaseError, Operation, UnsettledIntent, clear_abandoned};
 
 use crate::common::{Agent, held_by, pass, permit, removal, secs};
 
 async fn clear(agent: &Agent, view: &ScriptedView, gone: &Operation) -> Result<(), AcquireError> {
     let seen = agent.store.record().unwrap();
-    clear_abandoned(&agent.manager, &agent.store, view, &seen, gone).await
+    clear_abandoned(&agent.manager, &agent.store, view, &seen, gone, false).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -74,7 +72,7 @@ async fn the_step_of_a_completed_operation_does_not_delay_clearing() {
     let held = clear(&b, &view, &operation).await;
     assert!(matches!(held, Err(AcquireError::Held { .. })));
     let seen = store.record().unwrap();
-    let cleared = clear_completed(&b.manager, &b.store, &view, &seen, &operation).await;
+    let cleared = clear_abandoned(&b.manager, &b.store, &view, &seen, &operation, true).await;
     assert_eq!((cleared, store.holder()), (Ok(()), None));
 }
 
@@ -152,6 +150,7 @@ async fn lease_changed_since_the_read_is_not_cleared() {
         &ScriptedView::default(),
         &seen,
         &removal("cp-1"),
+        false,
     )
     .await;
     assert_eq!(late, Err(AcquireError::Store(LeaseError::Conflict)));
