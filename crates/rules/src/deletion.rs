@@ -58,24 +58,16 @@ pub fn quorum(counted: &ApprovedControlPlanes, target: &str) -> Check {
     )
 }
 
-/// The target's health as a voter, as observed by this process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TargetHealth {
-    /// A healthy voter, or one that has not been unhealthy for five minutes.
-    Healthy,
-    /// Continuously unhealthy for five minutes.
-    UnhealthyLong,
-}
-
 /// Blocks the removal while `n-1 < spec.controlPlane.count`. A target that has been unhealthy for
-/// five minutes is exempt, leaving the decision to the quorum and live etcd rules.
+/// five minutes (`is_unhealthy_long`) is exempt, leaving the decision to the quorum and live etcd
+/// rules.
 ///
 /// This rule never refuses at admission, so its verdict is `Wait`.
 pub fn declared_count(
     counted: &ApprovedControlPlanes,
     target: &str,
     declared: i32,
-    health: TargetHealth,
+    is_unhealthy_long: bool,
 ) -> Check {
     let n = counted.n();
     if !counted.target_counts() {
@@ -98,7 +90,7 @@ pub fn declared_count(
             ),
         );
     }
-    if health == TargetHealth::UnhealthyLong {
+    if is_unhealthy_long {
         return Check::proceed(
             Rule::DeclaredCount,
             numbers,

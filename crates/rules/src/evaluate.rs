@@ -5,7 +5,7 @@ use ichor_api::machine::EntryState;
 use ichor_api::{TalosCluster, TalosMachine};
 
 use crate::availability::{Repair, Symptoms};
-use crate::deletion::{self, TargetHealth};
+use crate::deletion;
 use crate::disruption::{Disruption, Safeguard, alone, duplicate};
 use crate::etcd::{self, LiveEtcd, Members, Target};
 use crate::owners::Contested;
@@ -79,12 +79,7 @@ impl Facts<'_> {
                     .then(|| etcd::replacement::dead_member(self.etcd, target))?
             }
             Safeguard::DeclaredCount => {
-                let health = if target.unhealthy_long {
-                    TargetHealth::UnhealthyLong
-                } else {
-                    TargetHealth::Healthy
-                };
-                deletion::declared_count(self.counted, name, declared, health)
+                deletion::declared_count(self.counted, name, declared, target.unhealthy_long)
             }
             Safeguard::Away => etcd::away(self.etcd, target, self.allows_downtime),
             // An unhealthy member may leave regardless of its peers, because that repairs the cluster.

@@ -9,9 +9,8 @@ use ichor_api::{
 use ichor_rules::availability::has_failed;
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count};
-use ichor_rules::deletion::{self, TargetHealth};
 use ichor_rules::taken_back::with_taken_back;
-use ichor_rules::{mode, unique, workers};
+use ichor_rules::{deletion, mode, unique, workers};
 use ichor_text::shell::Command;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Namespace;
@@ -123,7 +122,7 @@ async fn deletion(
         &counted,
         name,
         cluster.spec.control_plane.count,
-        health(&cluster, name),
+        is_unhealthy_long(&cluster, name),
     );
     if machine.is_control_plane() && !declared.passes() {
         admitted
@@ -154,8 +153,8 @@ fn will_wait(name: &str, why: &str) -> String {
 }
 
 /// The target's health according to the agent's last report, which is enough for a warning.
-fn health(cluster: &TalosCluster, name: &str) -> TargetHealth {
-    let reported_unhealthy = cluster
+fn is_unhealthy_long(cluster: &TalosCluster, name: &str) -> bool {
+    cluster
         .status
         .as_ref()
         .and_then(|s| s.etcd.as_ref())
@@ -163,12 +162,7 @@ fn health(cluster: &TalosCluster, name: &str) -> TargetHealth {
             etcd.members
                 .iter()
                 .any(|m| m.machine.as_deref() == Some(name) && has_failed(m, ichor_clock::now()))
-        });
-    if reported_unhealthy {
-        TargetHealth::UnhealthyLong
-    } else {
-        TargetHealth::Healthy
-    }
+        })
 }
 
 /// A worker's removal waits for a transition to end. A control plane's removal may complete it.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ichor_api::cluster::AlarmKind;
-use ichor_rules::deletion::{TargetHealth, adopted, declared_count, quorum};
+use ichor_rules::deletion::{adopted, declared_count, quorum};
 use ichor_rules::etcd::{
     APPLIED_LAG_LIMIT, Alarm, ListedMember, Members, NodeReport, away, live_etcd, member_owners,
 };
@@ -144,8 +144,7 @@ proptest! {
 
         let check = quorum(&counted, target);
         prop_assert_eq!(answer(&check), oracle::quorum(expected.len(), expected.contains(target)));
-        let health = if long { TargetHealth::UnhealthyLong } else { TargetHealth::Healthy };
-        let check = declared_count(&counted, target, declared, health);
+        let check = declared_count(&counted, target, declared, long);
         prop_assert_eq!(
             answer(&check),
             oracle::declared_count(expected.len(), expected.contains(target), i64::from(declared), long)
@@ -505,7 +504,7 @@ fn all_checks(list: &[Mem], id: Option<u64>, long: bool, declared: i32, n: usize
         away(&live, target, false),
         member_owners(&etcd::members(list), target, &etcd::contested(list)),
         quorum(&counted, "cp-1"),
-        declared_count(&counted, "cp-1", declared, TargetHealth::Healthy),
+        declared_count(&counted, "cp-1", declared, false),
     ]
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ichor_api::cluster::AlarmKind;
 use ichor_fake_kubernetes::{Failure, RequestFault};
 use ichor_k8s::DirectReader;
-use ichor_rules::deletion::{TargetHealth, declared_count, quorum};
+use ichor_rules::deletion::{declared_count, quorum};
 use ichor_rules::etcd::{
     Alarm, Health, ListedMember, LiveEtcd, Members, NodeReport, Target, away, live_etcd,
     member_owners,
@@ -53,7 +53,7 @@ fn removal_waits_with_four_approved_but_three_voters() {
     // The count goes from 4 to 3, but etcd goes from 3 to 2 because the fourth never joined.
     let counted = count(&control_planes(4), "cp-1", Place::Admission);
     assert!(quorum(&counted, "cp-1").passes());
-    assert!(declared_count(&counted, "cp-1", 3, TargetHealth::Healthy).passes());
+    assert!(declared_count(&counted, "cp-1", 3, false).passes());
 
     let check = removal(&voters(1, 3, 0), false);
     assert_eq!(answer(&check), Answer::Wait("BelowDeclaredCount"));
@@ -63,7 +63,7 @@ fn removal_waits_with_four_approved_but_three_voters() {
     let listed: BTreeSet<String> = (1..=3).map(|i| format!("cp-{i}")).collect();
     let counted = count(&control_planes(4), "cp-1", Place::Lock(Some(&listed)));
     assert_eq!(counted.n(), 3);
-    let check = declared_count(&counted, "cp-1", 3, TargetHealth::Healthy);
+    let check = declared_count(&counted, "cp-1", 3, false);
     assert_eq!(answer(&check), Answer::Wait("BelowDeclaredCount"));
 }
 
@@ -74,7 +74,7 @@ fn three_to_two_waits_and_four_to_three_proceeds() {
         (4, Answer::Proceed),
     ] {
         let counted = count(&control_planes(n), "cp-2", Place::Admission);
-        let check = declared_count(&counted, "cp-2", 3, TargetHealth::Healthy);
+        let check = declared_count(&counted, "cp-2", 3, false);
         assert_eq!(answer(&check), expected, "{check}");
     }
 }
@@ -103,7 +103,7 @@ fn deleting_the_last_control_plane_is_refused_with_its_own_reason() {
 fn scaling_from_two_to_one_is_refused_even_if_one_is_declared() {
     // Q8, with the count lowered from 3 to 1: no setting bypasses the quorum rule.
     let counted = count(&control_planes(2), "cp-1", Place::Admission);
-    assert!(declared_count(&counted, "cp-1", 1, TargetHealth::Healthy).passes());
+    assert!(declared_count(&counted, "cp-1", 1, false).passes());
     assert_eq!(
         answer(&quorum(&counted, "cp-1")),
         Answer::Refuse("QuorumWouldBreak")
@@ -132,7 +132,7 @@ fn machine_that_never_joined_is_always_removable() {
         all[2].not_joined = Some(recorded);
         let counted = count(&all, "cp-3", Place::Admission);
         assert!(quorum(&counted, "cp-3").passes());
-        assert!(declared_count(&counted, "cp-3", 3, TargetHealth::Healthy).passes());
+        assert!(declared_count(&counted, "cp-3", 3, false).passes());
     }
     // The live etcd rule also passes for an unlisted machine, regardless of the others' health.
     for list in [voters(2, 3, 0), voters(2, 2, 1), voters(2, 1, 2)] {
@@ -180,14 +180,14 @@ fn three_simultaneous_replacements_stop_at_the_declared_count() {
         let target = format!("cp-{i}");
         let counted = count(&all, &target, Place::Lock(Some(&listed)));
         assert_eq!(counted.n(), n);
-        assert!(declared_count(&counted, &target, 3, TargetHealth::Healthy).passes());
+        assert!(declared_count(&counted, &target, 3, false).passes());
         let live = etcd::live(&Etcd::Listed(voters(i, u64::try_from(n).unwrap(), 0)));
         assert!(live_etcd(&live, etcd::target(Some(i), false), 3).passes());
         listed.remove(&target);
     }
     // A fourth would be 3 to 2.
     let counted = count(&all, "cp-4", Place::Lock(Some(&listed)));
-    let check = declared_count(&counted, "cp-4", 3, TargetHealth::Healthy);
+    let check = declared_count(&counted, "cp-4", 3, false);
     assert_eq!(answer(&check), Answer::Wait("BelowDeclaredCount"));
 }
 
@@ -287,7 +287,7 @@ fn voter_dead_for_five_minutes_is_removable_below_the_declared_count() {
     let check = removal(&list, true);
     assert!(check.passes(), "{check}");
     let counted = count(&control_planes(3), "cp-1", Place::Lock(None));
-    assert!(declared_count(&counted, "cp-1", 3, TargetHealth::UnhealthyLong).passes());
+    assert!(declared_count(&counted, "cp-1", 3, true).passes());
     assert!(quorum(&counted, "cp-1").passes());
     // Before five minutes, the node may only be restarting.
     assert_eq!(

@@ -1,6 +1,6 @@
 //! Compares each rule with the oracle on every small cluster.
 
-use ichor_rules::deletion::{TargetHealth, declared_count, quorum};
+use ichor_rules::deletion::{declared_count, quorum};
 use ichor_rules::etcd::{away, live_etcd};
 use ichor_rules::transition::{may_disrupt, transitioning};
 
@@ -41,19 +41,19 @@ fn declared_count_for_every_n_from_0_to_9_and_every_count() {
     for n in 0..=9 {
         for declared in [1, 3, 5] {
             for target in ["cp-1", "no-voter"] {
-                for health in [TargetHealth::Healthy, TargetHealth::UnhealthyLong] {
+                for long in [false, true] {
                     let counted = count(&control_planes(n), target, Place::Lock(None));
-                    let check = declared_count(&counted, target, declared, health);
+                    let check = declared_count(&counted, target, declared, long);
                     let expected = oracle::declared_count(
                         n,
                         counted.target_counts(),
                         i64::from(declared),
-                        health == TargetHealth::UnhealthyLong,
+                        long,
                     );
                     assert_eq!(
                         answer(&check),
                         expected,
-                        "n = {n}, declared {declared}, {target}, {health:?}: {check}"
+                        "n = {n}, declared {declared}, {target}, unhealthy {long}: {check}"
                     );
                     if expected != Answer::Proceed {
                         says_its_numbers(&check);
