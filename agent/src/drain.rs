@@ -30,7 +30,7 @@ use ichor_rules::drain::SelectorError;
 use k8s_openapi::jiff::Timestamp;
 
 pub use calls::{is_only_node, pods_on};
-pub use cordon::{Uncordon, uncordon};
+pub use cordon::uncordon;
 pub use event::{announce_blocked, blocked_note};
 pub use forecast::lasting_blocker;
 pub use pass::{delete_agent_pod, pass};
@@ -214,8 +214,6 @@ pub struct DrainPass {
     pub status: DrainStatus,
     /// How it ended.
     pub outcome: DrainOutcome,
-    /// The UID of the Node, if it exists.
-    pub node_uid: Option<String>,
     /// The longest wait before the next pass. [`settle`] returns sooner if pods are deleted.
     pub again: Duration,
     /// A message that names the pods that arrived after the cordon.

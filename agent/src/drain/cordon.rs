@@ -19,17 +19,6 @@ use crate::runtime::errors::{is_conflict, is_not_found};
 /// so conflicts are normal.
 const TRIES: u32 = 8;
 
-/// The result of [`uncordon`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Uncordon {
-    /// The cordon was removed.
-    Undone,
-    /// This operation did not cordon the Node.
-    NotOurs,
-    /// The Node no longer exists.
-    NodeMissing,
-}
-
 fn unschedulable(node: &Node) -> bool {
     node.spec
         .as_ref()
@@ -80,29 +69,24 @@ pub(super) async fn ensure(
 }
 
 /// Removes Ichor's conditions and the cordon of `operation_uid` from the Node. A Node without this
-/// operation's annotation stays cordoned. A Node whose UID differs from a known `node_uid` is left
-/// unchanged. Idempotent.
+/// operation's annotation stays cordoned. Idempotent.
 ///
 /// A Node that was already uncordoned only loses the annotation. To keep a Node cordoned, remove
 /// its annotation `ichor.maesh.dev/cordoned-by`.
 pub async fn uncordon(
     client: &Client,
     node_name: &str,
-    node_uid: Option<&str>,
     operation_uid: &str,
     limit: Duration,
-) -> Result<Uncordon, DrainError> {
+) -> Result<(), DrainError> {
     let what = || format!("uncordon Node {node_name}");
     for _ in 0..TRIES {
         let Some(found) = node(client, node_name, limit).await? else {
-            return Ok(Uncordon::NodeMissing);
+            return Ok(());
         };
-        if node_uid.is_some() && found.uid().as_deref() != node_uid {
-            return Ok(Uncordon::NotOurs);
-        }
         let found = publish(client, found, None, limit).await;
         if mark(&found) != Some(operation_uid) {
-            return Ok(Uncordon::NotOurs);
+            return Ok(());
         }
         let mut patch = json!({
             "metadata": {
@@ -114,11 +98,9 @@ pub async fn uncordon(
             patch["spec"] = json!({ "unschedulable": null });
         }
         match patched(client, node_name, &patch, what, limit).await {
-            Ok(true) => return Ok(Uncordon::Undone),
+            Ok(true) => return Ok(()),
             Ok(false) => {}
-            Err(DrainError::Api { source, .. }) if is_not_found(&source) => {
-                return Ok(Uncordon::NodeMissing);
-            }
+            Err(DrainError::Api { source, .. }) if is_not_found(&source) => return Ok(()),
             Err(error) => return Err(error),
         }
     }

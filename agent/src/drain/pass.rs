@@ -178,7 +178,6 @@ pub(super) async fn run(
         return Ok(DrainPass {
             status: request.previous.cloned().unwrap_or_default(),
             outcome: DrainOutcome::NodeMissing,
-            node_uid: None,
             again: limits.retry,
             came_back: None,
             movable_agents: Vec::new(),
@@ -308,7 +307,6 @@ pub(super) async fn run(
             ),
         };
     }
-    let node_uid = cordoned.as_ref().and_then(|node| node.metadata.uid.clone());
     if let Some(node) = cordoned {
         let drained = outcome == DrainOutcome::Drained;
         publish(client, node, Some(drained), limits.read).await;
@@ -325,7 +323,6 @@ pub(super) async fn run(
             .filter_map(|(pod, _)| pod.uid())
             .collect(),
         resource_version,
-        node_uid,
         status,
         outcome,
     })

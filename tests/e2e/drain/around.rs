@@ -1,6 +1,6 @@
 //! Tests cordoning, the agent's own pods, Events and volumes during a drain.
 
-use ichor_agent::drain::{self, DrainOutcome, Uncordon, announce_blocked, blocked_note, uncordon};
+use ichor_agent::drain::{self, DrainOutcome, announce_blocked, blocked_note, uncordon};
 use ichor_api::common::DrainOptions;
 use ichor_api::{TalosMachine, names};
 use ichor_bed::workload::{Workload, set};
@@ -32,11 +32,10 @@ fn external_cordon_is_preserved() {
         let undone = uncordon(
             &drain.client,
             "foreign-cordon",
-            None,
             &operation,
             drain.limits.read,
         );
-        assert_eq!(undone.await.unwrap(), Uncordon::NotOurs);
+        undone.await.unwrap();
         assert!(drain.unschedulable().await);
     });
 }

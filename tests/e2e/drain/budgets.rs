@@ -1,6 +1,6 @@
 //! Tests drains under PodDisruptionBudgets.
 
-use ichor_agent::drain::{DrainOutcome, Uncordon, uncordon};
+use ichor_agent::drain::{DrainOutcome, uncordon};
 use ichor_bed::kubelet::{NodeRole, READY};
 use ichor_bed::wait::until;
 use ichor_bed::workload::{Workload, annotated, set};
@@ -106,21 +106,16 @@ fn blocked_pod_is_reported_and_evicted_once_its_pdb_allows() {
         let operation = drain.operation();
         let limit = drain.limits.read;
         let undo = async |operation: &str| {
-            uncordon(
-                &drain.client,
-                "one-blocked",
-                pass.node_uid.as_deref(),
-                operation,
-                limit,
-            )
-            .await
-            .unwrap()
+            uncordon(&drain.client, "one-blocked", operation, limit)
+                .await
+                .unwrap();
         };
-        assert_eq!(undo("op-another").await, Uncordon::NotOurs);
+        undo("op-another").await;
         assert!(drain.unschedulable().await);
-        assert_eq!(undo(&operation).await, Uncordon::Undone);
+        undo(&operation).await;
         assert!(!drain.unschedulable().await);
-        assert_eq!(undo(&operation).await, Uncordon::NotOurs);
+        undo(&operation).await;
+        assert!(!drain.unschedulable().await);
     });
 }
 

@@ -263,7 +263,7 @@ async fn clear_stale_cordon(
     if let (Ok(client), Some(node)) = (ctx.credentials.kubernetes(cluster).await, node)
         && let Ok(_admitted) = mode::admit(ctx, &key.namespace, &key.cluster, Work::Begun).await
     {
-        drain::uncordon(&client, node, None, by, Duration::from_secs(10)).await?;
+        drain::uncordon(&client, node, by, Duration::from_secs(10)).await?;
         tracing::info!(machine = key.name, node, "uncordoned the Node");
         return Ok(true);
     }

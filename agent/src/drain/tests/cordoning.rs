@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::fake::{Fake, budget, pod};
 use super::{Ask, blocked, run};
-use crate::drain::cordon::{Uncordon, uncordon};
+use crate::drain::cordon::uncordon;
 use crate::drain::{DrainError, DrainOutcome};
 
 const PATH: &str = "/api/v1/nodes/worker-1";
@@ -30,10 +30,10 @@ fn conflict(fake: &Fake, count: usize) {
     fake.intercept(move |request| (request.method() == Method::PATCH).then(|| faults.next())?);
 }
 
-async fn undo(fake: &Fake, operation: &str) -> Uncordon {
-    uncordon(&fake.client(), "worker-1", Some("node-1"), operation, LIMIT)
+async fn undo(fake: &Fake, operation: &str) {
+    uncordon(&fake.client(), "worker-1", operation, LIMIT)
         .await
-        .unwrap()
+        .unwrap();
 }
 
 #[tokio::test]
@@ -41,7 +41,6 @@ async fn cordon_records_the_operation_and_is_written_once() {
     let fake = Fake::with([]);
     let pass = run(&fake).await;
     assert_eq!(pass.outcome, DrainOutcome::Drained);
-    assert_eq!(pass.node_uid.as_deref(), Some("node-1"));
     assert_eq!(node(&fake)["spec"]["unschedulable"], true);
     assert_eq!(node(&fake).pointer(MARK), Some(&json!("op-1")));
     run(&fake).await;
@@ -69,7 +68,7 @@ async fn foreign_cordon_is_neither_claimed_nor_removed() {
     edit(&fake, json!({ "spec": { "unschedulable": true } }));
     assert_eq!(run(&fake).await.outcome, DrainOutcome::Drained);
     assert_eq!(fake.count(&Method::PATCH, PATH), 0);
-    assert_eq!(undo(&fake, "op-1").await, Uncordon::NotOurs);
+    undo(&fake, "op-1").await;
     assert_eq!(node(&fake)["spec"]["unschedulable"], true);
 }
 
@@ -77,7 +76,7 @@ async fn foreign_cordon_is_neither_claimed_nor_removed() {
 async fn cordon_of_another_operation_is_not_removed() {
     let fake = Fake::with([]);
     run(&fake).await;
-    assert_eq!(undo(&fake, "op-2").await, Uncordon::NotOurs);
+    undo(&fake, "op-2").await;
     assert_eq!(node(&fake)["spec"]["unschedulable"], true);
 }
 
@@ -85,24 +84,15 @@ async fn cordon_of_another_operation_is_not_removed() {
 async fn repeated_uncordon_leaves_a_later_cordon_in_place() {
     let fake = Fake::with([]);
     run(&fake).await;
-    assert_eq!(undo(&fake, "op-1").await, Uncordon::Undone);
+    undo(&fake, "op-1").await;
     assert_eq!(node(&fake)["spec"]["unschedulable"], Value::Null);
     assert_eq!(node(&fake).pointer(MARK), None);
     // A later cordon by someone else stays.
     edit(&fake, json!({ "spec": { "unschedulable": true } }));
-    assert_eq!(undo(&fake, "op-1").await, Uncordon::NotOurs);
+    undo(&fake, "op-1").await;
     assert_eq!(node(&fake)["spec"]["unschedulable"], true);
     fake.clear(NODE);
-    assert_eq!(undo(&fake, "op-1").await, Uncordon::NodeMissing);
-}
-
-#[tokio::test]
-async fn node_with_another_uid_is_not_uncordoned() {
-    let fake = Fake::with([]);
-    run(&fake).await;
-    edit(&fake, json!({ "metadata": { "uid": "node-2" } }));
-    assert_eq!(undo(&fake, "op-1").await, Uncordon::NotOurs);
-    assert_eq!(node(&fake)["spec"]["unschedulable"], true);
+    undo(&fake, "op-1").await;
 }
 
 #[tokio::test]
@@ -112,7 +102,8 @@ async fn node_write_conflict_is_retried_after_a_fresh_read() {
     assert_eq!(run(&fake).await.outcome, DrainOutcome::Drained);
     assert_eq!(fake.count(&Method::GET, PATH), 4);
     conflict(&fake, 3);
-    assert_eq!(undo(&fake, "op-1").await, Uncordon::Undone);
+    undo(&fake, "op-1").await;
+    assert_eq!(node(&fake)["spec"]["unschedulable"], Value::Null);
 
     conflict(&fake, usize::MAX);
     let error = Ask::default().try_run(&fake).await.unwrap_err();
@@ -139,6 +130,6 @@ async fn node_conditions_report_drain_progress() {
     fake.clear(POD);
     Ask::after(&pass).run(&fake).await;
     assert_eq!(said(&fake), ["Ready=True", "Drained=True"]);
-    assert_eq!(undo(&fake, "op-1").await, Uncordon::NotOurs);
+    undo(&fake, "op-1").await;
     assert_eq!(said(&fake), ["Ready=True"]);
 }

@@ -328,7 +328,6 @@ async fn missing_node_of_a_dead_machine_ends_the_pass() {
     ask.dead = true;
     let pass = ask.run(&fake).await;
     assert_eq!(pass.outcome, DrainOutcome::NodeMissing);
-    assert_eq!(pass.node_uid, None);
     assert_eq!(fake.requests().len(), 1);
 }
 
@@ -345,7 +344,6 @@ async fn live_machine_without_a_node_is_drained_normally() {
     );
     // Once in the count of pods, and once in the notice that the Node is missing.
     assert_eq!(message.matches("worker-1").count(), 2, "{message}");
-    assert_eq!(pass.node_uid, None);
     assert_eq!(pass.status.remaining, 1);
 
     // The pod garbage collector ignores PodDisruptionBudgets.

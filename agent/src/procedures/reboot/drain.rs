@@ -183,7 +183,7 @@ pub async fn undo_cordon(observed: &Observed) -> Result<(), PassError> {
         &observed.node,
         &observed.operation.metadata.uid,
     ) {
-        drain::uncordon(client, node, None, uid, Duration::from_secs(10)).await?;
+        drain::uncordon(client, node, uid, Duration::from_secs(10)).await?;
     }
     Ok(())
 }

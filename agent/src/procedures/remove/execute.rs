@@ -339,7 +339,7 @@ async fn uncordon(key: &Key, observed: &Observed) -> Result<(), PassError> {
         _ => node_name(&observed.machine, None),
     };
     if let Some(name) = name {
-        crate::drain::uncordon(client, &name, None, &key.uid, Duration::from_secs(10)).await?;
+        crate::drain::uncordon(client, &name, &key.uid, Duration::from_secs(10)).await?;
     }
     Ok(())
 }
