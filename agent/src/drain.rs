@@ -229,8 +229,5 @@ pub struct DrainPass {
     pub(crate) resource_version: Option<String>,
 }
 
-/// Field manager of the drain's writes.
-pub(crate) const FIELD_MANAGER: &str = ichor_api::names::FIELD_MANAGER;
-
 /// Reports whether the lock is still held. Called before every write.
 type Held<'a> = &'a (dyn Fn() -> bool + Sync);

@@ -6,12 +6,12 @@ use std::time::Duration;
 use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Api, Patch};
 use kube::{Client, ResourceExt as _};
 use serde_json::json;
 
-use super::FIELD_MANAGER;
 use super::calls::bounded;
+use crate::runtime::requests::patch_params;
 use crate::runtime::time;
 
 /// Distinguishes Ichor's conditions from those that other controllers set.
@@ -61,10 +61,7 @@ pub(super) async fn publish(
         return node;
     }
     let nodes: Api<Node> = Api::all(client.clone());
-    let params = PatchParams {
-        field_manager: Some(FIELD_MANAGER.to_owned()),
-        ..PatchParams::default()
-    };
+    let params = patch_params();
     let patch = Patch::Strategic(json!({ "status": { "conditions": changes } }));
     let what = || format!("update the conditions of Node {name}");
     match bounded(what, limit, nodes.patch_status(&name, &params, &patch)).await {

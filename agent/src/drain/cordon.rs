@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use ichor_api::names::CORDONED_BY;
 use k8s_openapi::api::core::v1::Node;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Api, Patch};
 use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 
-use super::Held;
 use super::calls::{bounded, node};
 use super::conditions::publish;
-use super::{DrainError, FIELD_MANAGER};
+use super::{DrainError, Held};
 use crate::runtime::errors::{is_conflict, is_not_found};
+use crate::runtime::requests::patch_params;
 
 /// The number of attempts to patch a Node. The kubelet writes the Node's status every few seconds,
 /// so conflicts are normal.
@@ -119,10 +119,7 @@ async fn patched(
     limit: Duration,
 ) -> Result<bool, DrainError> {
     let nodes: Api<Node> = Api::all(client.clone());
-    let params = PatchParams {
-        field_manager: Some(FIELD_MANAGER.to_owned()),
-        ..PatchParams::default()
-    };
+    let params = patch_params();
     let patch = Patch::Merge(patch);
     let call = nodes.patch_metadata(name, &params, &patch);
     match bounded(what, limit, call).await {

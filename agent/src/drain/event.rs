@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use ichor_api::TalosMachine;
 use ichor_api::common::NOTE;
 use ichor_api::machine::DrainStatus;
+use ichor_api::names::FIELD_MANAGER;
 use ichor_k8s::event::{NewEvent, Writer};
 use ichor_text::{count, printable};
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -13,7 +14,7 @@ use kube::{Client, Resource as _, ResourceExt as _};
 use sha2::{Digest as _, Sha256};
 
 use super::calls::bounded;
-use super::{DrainError, DrainLimits, FIELD_MANAGER};
+use super::{DrainError, DrainLimits};
 
 const REASON: &str = "DrainBlocked";
 

@@ -3,10 +3,11 @@
 use ichor_api::TalosOperation;
 use ichor_api::operation::TalosOperationStatus;
 use ichor_fleet::requests;
-use kube::{Api, ResourceExt as _};
+use kube::ResourceExt as _;
 
 use super::state::OperationState;
 use crate::runtime::context::Context;
+use crate::runtime::requests::api_of;
 use crate::status::write;
 
 /// Applies `change` to the latest status. Fails with a conflict if a user's request or the pause has
@@ -19,9 +20,7 @@ pub async fn update(
     change: impl FnOnce(&mut TalosOperationStatus),
 ) -> kube::Result<TalosOperation> {
     let _turn = state.writing.lock().await;
-    let api: Api<TalosOperation> =
-        Api::namespaced(ctx.client.clone(), &seen.namespace().unwrap_or_default());
-    let latest = api.get(&seen.name_any()).await?;
+    let latest = api_of(&ctx.client, seen).get(&seen.name_any()).await?;
     let is_unchanged = latest.uid() == seen.uid()
         && latest.annotations() == seen.annotations()
         && latest.is_being_deleted() == seen.is_being_deleted()

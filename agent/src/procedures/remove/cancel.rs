@@ -2,25 +2,22 @@
 
 use ichor_api::{TalosMachine, TalosOperation, names};
 use kube::ResourceExt as _;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::Patch;
 use serde_json::json;
 
 use crate::error::PassError;
 use crate::runtime::context::Context;
+use crate::runtime::requests::{api_of, patch_params};
 
 /// Sets the annotation that cancels the removal. Fails for a later object with the same name.
 pub(crate) async fn cancel(ctx: &Context, machine: &TalosMachine) -> Result<(), PassError> {
-    let namespace = machine.namespace().unwrap_or_default();
-    let api: Api<TalosMachine> = Api::namespaced(ctx.client.clone(), &namespace);
+    let api = api_of(&ctx.client, machine);
     let patch = Patch::Merge(json!({"metadata": {
         "uid": machine.uid(),
         "annotations": {names::CANCEL_REMOVAL: "true"},
     }}));
-    let params = PatchParams {
-        field_manager: Some(names::FIELD_MANAGER.into()),
-        ..PatchParams::default()
-    };
-    api.patch(&machine.name_any(), &params, &patch).await?;
+    api.patch(&machine.name_any(), &patch_params(), &patch)
+        .await?;
     Ok(())
 }
 
