@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use ichor_api::names::CORDONED_BY;
+use ichor_k8s::conditions::is_cordoned;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch};
 use kube::{Client, ResourceExt as _};
@@ -18,13 +19,6 @@ use crate::runtime::requests::patch_params;
 /// The number of attempts to patch a Node. The kubelet writes the Node's status every few seconds,
 /// so conflicts are normal.
 const TRIES: u32 = 8;
-
-fn unschedulable(node: &Node) -> bool {
-    node.spec
-        .as_ref()
-        .and_then(|s| s.unschedulable)
-        .unwrap_or(false)
-}
 
 fn mark(node: &Node) -> Option<&str> {
     node.annotations().get(CORDONED_BY).map(String::as_str)
@@ -45,7 +39,7 @@ pub(super) async fn ensure(
         let Some(found) = node(client, node_name, limit).await? else {
             return Ok(None);
         };
-        if unschedulable(&found) {
+        if is_cordoned(&found) {
             return Ok(Some(found));
         }
         if !held() {
@@ -94,7 +88,7 @@ pub async fn uncordon(
                 "annotations": { CORDONED_BY: null },
             },
         });
-        if unschedulable(&found) {
+        if is_cordoned(&found) {
             patch["spec"] = json!({ "unschedulable": null });
         }
         match patched(client, node_name, &patch, what, limit).await {

@@ -5,11 +5,11 @@ use std::time::Duration;
 use ichor_api::conditions::IntentStep;
 use ichor_api::machine::Intent;
 use ichor_api::{TalosMachine, names};
+use ichor_k8s::conditions::has_terminated;
 use ichor_k8s::reader::ReadError;
 use ichor_lock::{DisruptiveLock, Operation};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::own_pods::has_terminated;
 use crate::probe::control_plane::running_since;
 use crate::probe::facts::IntentFacts;
 use crate::runtime::context::Context;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ichor_api::names;
-use ichor_k8s::conditions::pod_condition;
+use ichor_k8s::conditions::{has_terminated, pod_condition};
 use ichor_lock::LockWatch;
 use ichor_rules::drain::workloads::{is_serving, node_of};
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -96,12 +96,6 @@ pub async fn has_standby_elsewhere(ctx: &Context) -> Result<bool, PassError> {
         .await?
         .iter()
         .any(|pod| can_take_over(pod, &ctx.instance.node_name)))
-}
-
-/// Whether the kubelet has stopped the pod permanently, as it does before a reboot.
-pub(super) fn has_terminated(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
-    matches!(phase, Some("Failed" | "Succeeded"))
 }
 
 async fn other_replicas(ctx: &Context) -> Result<Vec<Pod>, PassError> {

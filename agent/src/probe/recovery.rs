@@ -6,7 +6,8 @@ use ichor_api::machine::ConfigurationEntry;
 use ichor_api::recovery::Recovery;
 use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine, TalosMachineStatus};
-use ichor_k8s::{DirectReader, conditions::pod_condition};
+use ichor_k8s::DirectReader;
+use ichor_k8s::conditions::{has_terminated, pod_condition};
 use ichor_rollout::standing::{self, PodState, Step, Timing, is_lasting, is_same};
 use ichor_rollout::stored;
 use ichor_rollout::workloads::{self, Census};
@@ -182,8 +183,7 @@ fn intended_node(pod: &Pod) -> Option<&str> {
 }
 
 pub fn is_running(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
-    is_serving(pod) && !matches!(phase, Some("Failed" | "Succeeded"))
+    is_serving(pod) && !has_terminated(pod)
 }
 
 /// The DaemonSet and the state of `pod`, if a DaemonSet owns the pod.

@@ -18,6 +18,7 @@ pub use selector::{LabelQuery, SelectorError, check_label};
 use ichor_api::common::{DrainOptions, EmptyDirPolicy, UnmanagedPolicy};
 use ichor_api::names;
 use ichor_api::reason::Reason;
+use ichor_k8s::conditions::has_terminated;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::ResourceExt as _;
@@ -209,10 +210,7 @@ pub fn classify(pod: &Pod, policy: &DrainPolicy, context: DrainContext) -> Dispo
     if pod.annotations().contains_key(MIRROR_ANNOTATION) {
         return Disposition::Skip(SkipReason::Mirror);
     }
-    if matches!(
-        pod.status.as_ref().and_then(|s| s.phase.as_deref()),
-        Some("Succeeded" | "Failed")
-    ) {
+    if has_terminated(pod) {
         return Disposition::Skip(SkipReason::Finished);
     }
     if terminating {

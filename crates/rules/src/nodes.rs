@@ -2,7 +2,7 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::SchedulableReason;
-use ichor_k8s::conditions::is_ready;
+use ichor_k8s::conditions::{is_cordoned, is_ready};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 
@@ -97,7 +97,7 @@ pub fn schedulable(node: &Node) -> SchedulableReason {
     let is_tainted = taints.any(|taint| {
         taint.effect != "PreferNoSchedule" && !taint.key.starts_with("node.kubernetes.io/")
     });
-    if node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true) {
+    if is_cordoned(node) {
         SchedulableReason::Cordoned
     } else if pressure(node).next().is_some() {
         SchedulableReason::UnderPressure

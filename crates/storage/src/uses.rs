@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use ichor_api::machine::MachineIdentity;
+use ichor_k8s::conditions::has_terminated;
 use ichor_k8s::json::text;
 use ichor_k8s::reader::{DirectReader, ReadError};
 use ichor_rules::drain::{Operator, controller, pod_name};
@@ -120,7 +121,6 @@ fn claimed(volume: &PersistentVolume, here: &Here) -> Option<PathUse> {
 
 /// The directories that `pod` mounts from `hostPath` volumes.
 pub fn host_paths(pod: &Pod) -> impl Iterator<Item = PathUse> {
-    let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
     // Longhorn runs an instance manager on every Node.
     let is_daemon = controller(pod).is_some_and(|owner| owner.kind == "DaemonSet")
         || Operator::of(pod) == Some(Operator::Longhorn);
@@ -145,7 +145,7 @@ pub fn host_paths(pod: &Pod) -> impl Iterator<Item = PathUse> {
                 (_, false) => User::Pod,
             },
             name: pod_name(pod),
-            is_active: !matches!(phase, Some("Succeeded" | "Failed")),
+            is_active: !has_terminated(pod),
         })
     })
 }

@@ -8,6 +8,7 @@ use ichor_api::installation::InstallReason;
 use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_k8s::DirectReader;
+use ichor_k8s::conditions::is_cordoned;
 use ichor_k8s::reader::ReadError;
 use ichor_lock::{Holder, LeaseKey, LeaseRecord, LeaseStore as _};
 use ichor_rules::deletion::list;
@@ -166,9 +167,6 @@ fn awaits_uncordon(node: &Node, machines: &[TalosMachine]) -> bool {
             && (is_ready(node) || machine.is_being_deleted())
     };
     node.annotations().contains_key(names::CORDONED_BY)
-        && node
-            .spec
-            .as_ref()
-            .is_some_and(|spec| spec.unschedulable == Some(true))
+        && is_cordoned(node)
         && machines.iter().any(is_due)
 }

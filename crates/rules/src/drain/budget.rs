@@ -1,6 +1,7 @@
 //! Predicts and explains the Eviction API's response from a pod's PodDisruptionBudgets.
 
 use ichor_api::machine::BudgetStatus;
+use ichor_k8s::conditions::pod_condition;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -12,10 +13,7 @@ use ichor_text::{count, printable};
 
 /// Whether the pod is Ready, which a PodDisruptionBudget counts as healthy.
 pub fn is_ready(pod: &Pod) -> bool {
-    pod.status
-        .as_ref()
-        .and_then(|s| s.conditions.as_ref())
-        .is_some_and(|c| c.iter().any(|c| c.type_ == "Ready" && c.status == "True"))
+    pod_condition(pod, "Ready").is_some_and(|c| c.status == "True")
 }
 
 /// Whether the eviction API skips PodDisruptionBudgets for this pod, because it is finished,

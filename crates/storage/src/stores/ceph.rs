@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ichor_k8s::conditions::pod_condition;
+use ichor_k8s::conditions::{has_terminated, pod_condition};
 use ichor_rules::drain::workloads::{is_serving, node_of};
 use ichor_rules::evacuation::Evacuation;
 use jiff::{SignedDuration, Timestamp};
@@ -290,11 +290,10 @@ pub(super) fn why_unknown(cluster: &Value, now: Timestamp) -> Option<&'static st
 /// The pods of one kind of daemon, without those that a reboot has terminated.
 pub(super) fn daemons<'p>(cluster: &Value, pods: &'p [Pod], app: &str) -> Vec<&'p Pod> {
     let is_daemon = |pod: &&Pod| {
-        let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
         pod.metadata.namespace.as_deref() == Some(text(cluster, "/metadata/namespace"))
             && pod.labels().get("app").is_some_and(|label| label == app)
             && !pod.labels().contains_key("mon_canary")
-            && !matches!(phase, Some("Failed" | "Succeeded"))
+            && !has_terminated(pod)
     };
     pods.iter().filter(is_daemon).collect()
 }

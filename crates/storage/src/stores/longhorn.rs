@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ichor_k8s::conditions::{is_ready, node_condition};
+use ichor_k8s::conditions::{is_cordoned, is_ready, node_condition};
 use ichor_k8s::json::items;
 use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
 use ichor_rules::evacuation::Evacuation;
@@ -75,8 +75,7 @@ pub async fn drain_blockers(reader: &DirectReader, node: &str) -> Result<Vec<Str
         reader.list_foreign(&replicas, trim::object),
         reader.list_foreign(&VOLUMES, trim::object),
         reader.select(None, |other: Node| {
-            let is_cordoned = other.spec.as_ref().and_then(|s| s.unschedulable) == Some(true);
-            (is_ready(&other) && !is_cordoned).then(|| other.name_any())
+            (is_ready(&other) && !is_cordoned(&other)).then(|| other.name_any())
         }),
     )?;
     let policy = settings
