@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kube::{CustomResource, KubeSchema};
+use kube::{CustomResource, KubeSchema, ResourceExt as _};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -847,19 +847,13 @@ impl TalosCluster {
 
     /// Whether it carries Ichor's finalizer.
     pub fn has_finalizer(&self) -> bool {
-        self.metadata
-            .finalizers
-            .as_deref()
-            .is_some_and(|f| f.iter().any(|f| f == names::CLUSTER_FINALIZER))
+        let mut finalizers = self.finalizers().iter();
+        finalizers.any(|f| f == names::CLUSTER_FINALIZER)
     }
 
     /// The value of an annotation.
     pub fn annotation(&self, key: &str) -> Option<&str> {
-        self.metadata
-            .annotations
-            .as_ref()
-            .and_then(|a| a.get(key))
-            .map(String::as_str)
+        self.annotations().get(key).map(String::as_str)
     }
 
     /// Whether an annotation is `"true"`.

@@ -5,7 +5,7 @@ mod drain;
 mod removal;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::{CustomResource, KubeSchema};
+use kube::{CustomResource, KubeSchema, ResourceExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -566,10 +566,8 @@ impl TalosMachine {
 
     /// Whether it carries Ichor's finalizer.
     pub fn has_finalizer(&self) -> bool {
-        self.metadata
-            .finalizers
-            .as_deref()
-            .is_some_and(|f| f.iter().any(|f| f == names::MACHINE_FINALIZER))
+        let mut finalizers = self.finalizers().iter();
+        finalizers.any(|f| f == names::MACHINE_FINALIZER)
     }
 
     /// The finalizers of other controllers that keep the deleted object after Ichor has finished.
@@ -636,11 +634,7 @@ impl TalosMachine {
 
     /// The value of an annotation.
     pub fn annotation(&self, key: &str) -> Option<&str> {
-        self.metadata
-            .annotations
-            .as_ref()
-            .and_then(|a| a.get(key))
-            .map(String::as_str)
+        self.annotations().get(key).map(String::as_str)
     }
 
     /// Whether an annotation is `"true"`.
