@@ -147,13 +147,12 @@ impl Disks {
                         disks.usable.insert(uuid.to_owned(), name.to_owned());
                         let is_full = items(disk, "/conditions")
                             .any(|c| c["type"] == "Schedulable" && c["status"] == "False");
-                        let is_cordoned =
-                            node.and_then(|node| node.spec.as_ref()?.unschedulable) == Some(true);
                         let is_allowed = [&host["spec"], &host["spec"]["disks"][key]]
                             .iter()
                             .all(|own| own["allowScheduling"] != false);
                         disks.open.extend(
-                            (is_allowed && !is_full && !is_cordoned).then(|| name.to_owned()),
+                            (is_allowed && !is_full && !node.is_some_and(is_cordoned))
+                                .then(|| name.to_owned()),
                         );
                     }
                     _ => {}
