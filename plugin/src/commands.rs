@@ -37,15 +37,13 @@ pub mod why;
 pub mod workstation;
 
 use clap::Subcommand;
-use clap_complete::engine::ArgValueCompleter;
 
 use self::config::ConfigAction;
 use self::config::delete_patch::{self, DeletePatchArgs};
 use self::config::update_patch::{self, UpdatePatchArgs};
-use crate::args::complete::complete_object;
-use crate::args::examples;
 use crate::args::parse::parse_object;
-use crate::client::kinds::Object;
+use crate::args::{complete, examples};
+use crate::client::kinds::{self, Object};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::{Env, Io};
@@ -125,7 +123,7 @@ pub enum OverrideAction {
     #[command(after_help = examples!("override check tcp/kubelet"))]
     Check {
         /// The object to check. KIND defaults to talosmachine. If omitted, checks the permission for all TalosMachines in the namespace
-        #[arg(value_name = "KIND/NAME", value_parser = parse_object, add = ArgValueCompleter::new(complete_object))]
+        #[arg(value_name = "KIND/NAME", value_parser = parse_object, add = complete::typed(kinds::MACHINE, kinds::DECLARED))]
         object: Option<Object>,
     },
     /// List recent overrides, whether the machines and Git have them, and whether the sync is paused

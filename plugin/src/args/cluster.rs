@@ -1,12 +1,10 @@
 //! The arguments that name a TalosCluster. `--cluster` is taken: it selects a kubeconfig cluster.
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::TalosCluster;
 
-use crate::args::complete::complete_cluster;
-use crate::args::parse::parse_cluster;
-use crate::client::kinds::{Kind, Named};
+use crate::args::{complete, parse};
+use crate::client::kinds::{self, Kind, Named};
 use crate::client::resources;
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
@@ -15,10 +13,10 @@ use crate::ui::error::{Error, exit};
 #[derive(Args, Clone, Debug)]
 pub struct ClusterArg {
     /// A TalosCluster. Optional if the namespace has only one
-    #[arg(id = "talos-cluster", value_name = "CLUSTER", conflicts_with = "of", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
+    #[arg(id = "talos-cluster", value_name = "CLUSTER", conflicts_with = "of", value_parser = parse::name(kinds::CLUSTER), add = complete::of(kinds::CLUSTER))]
     name: Option<String>,
     /// The same as CLUSTER
-    #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
+    #[arg(long, value_name = "CLUSTER", value_parser = parse::name(kinds::CLUSTER), add = complete::of(kinds::CLUSTER))]
     of: Option<String>,
 }
 
@@ -32,7 +30,7 @@ impl ClusterArg {
 #[derive(Args, Clone, Debug)]
 pub struct OfFlag {
     /// The TalosCluster to select, if the namespace has several
-    #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
+    #[arg(long, value_name = "CLUSTER", value_parser = parse::name(kinds::CLUSTER), add = complete::of(kinds::CLUSTER))]
     pub of: Option<String>,
 }
 

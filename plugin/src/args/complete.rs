@@ -135,66 +135,32 @@ fn names(current: &OsStr, bare: &[Kind], typed: &[Kind]) -> Vec<CompletionCandid
     matching(current, found.into_iter().map(|c| c.add_prefix(&prefix)))
 }
 
-/// Names of the TalosMachines.
-pub fn complete_machine(current: &OsStr) -> Vec<CompletionCandidate> {
-    names(current, &[Kind::Machine], &[Kind::Machine])
+/// Completes the names of `kinds`, with or without `TYPE/`.
+pub fn of(kinds: &'static [Kind]) -> ArgValueCompleter {
+    typed(kinds, kinds)
 }
 
-/// Names of the TalosMachines, and of their Nodes where those differ.
-pub fn complete_machine_or_node(current: &OsStr) -> Vec<CompletionCandidate> {
-    names(current, kinds::MACHINE_OR_NODE, kinds::MACHINE_OR_NODE)
+/// Completes the names of the `bare` types or, after `TYPE/`, of one of the `accepted` types.
+pub fn typed(bare: &'static [Kind], accepted: &'static [Kind]) -> ArgValueCompleter {
+    ArgValueCompleter::new(move |current: &OsStr| names(current, bare, accepted))
 }
 
-/// Names of the TalosClusters.
-pub fn complete_cluster(current: &OsStr) -> Vec<CompletionCandidate> {
-    names(current, &[Kind::Cluster], &[Kind::Cluster])
-}
-
-/// Names of the TalosConfigPatches.
-pub fn complete_config_patch(current: &OsStr) -> Vec<CompletionCandidate> {
-    names(current, &[Kind::Patch], &[Kind::Patch])
-}
-
-/// The argument of `status`.
-pub fn complete_status_target(current: &OsStr) -> Vec<CompletionCandidate> {
-    let bare = [Kind::Cluster, Kind::Machine, Kind::Node];
-    names(current, &bare, kinds::STATUS)
-}
-
-/// The argument of `why`.
-pub fn complete_why_target(current: &OsStr) -> Vec<CompletionCandidate> {
-    names(current, kinds::MACHINE_OR_NODE, kinds::STATUS)
-}
-
-/// The argument of `where` and `override check`.
-pub fn complete_object(current: &OsStr) -> Vec<CompletionCandidate> {
-    names(current, &[Kind::Machine], kinds::DECLARED)
-}
-
-/// The argument of `pause`.
-pub fn complete_pause_target(current: &OsStr) -> Vec<CompletionCandidate> {
-    let mut all = names(current, &[Kind::Cluster], kinds::PAUSE);
-    all.extend(rollouts(current));
-    all
-}
-
-/// The argument of `resume`.
-pub fn complete_resume_target(current: &OsStr) -> Vec<CompletionCandidate> {
-    let mut all = names(current, &[Kind::Machine], kinds::STATUS);
-    all.extend(rollouts(current));
-    all
+/// Like [`typed`], followed by the unfinished rollouts.
+pub fn with_rollouts(bare: &'static [Kind], accepted: &'static [Kind]) -> ArgValueCompleter {
+    ArgValueCompleter::new(move |current: &OsStr| {
+        let mut all = names(current, bare, accepted);
+        all.extend(rollouts(current));
+        all
+    })
 }
 
 /// The argument of `start` and `cancel`.
-pub fn complete_change(current: &OsStr) -> Vec<CompletionCandidate> {
-    let mut all = rollouts(current);
-    all.extend(names(current, &[Kind::Patch, Kind::Machine], kinds::STATUS));
-    all
-}
-
-/// Completes the argument of `undo`.
-pub fn complete_undo_target(current: &OsStr) -> Vec<CompletionCandidate> {
-    names(current, &[Kind::Operation, Kind::Patch], kinds::UNDO)
+pub fn change() -> ArgValueCompleter {
+    ArgValueCompleter::new(|current: &OsStr| {
+        let mut all = rollouts(current);
+        all.extend(names(current, &[Kind::Patch, Kind::Machine], kinds::STATUS));
+        all
+    })
 }
 
 /// Names of the unfinished rollouts.

@@ -1,30 +1,28 @@
 //! The arguments that select machines, and the flags for restarting or wiping them.
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::MachineRole;
 
 use super::cluster::OfFlag;
-use super::complete::complete_machine_or_node;
-use super::parse::parse_machine_or_node;
 use super::write::{WatchFlag, WriteFlags};
 use crate::actions::operate::Options;
 use crate::actions::remove::{Afterward, RemovalRequest};
-use crate::args::parse::role;
+use crate::args::{complete, parse};
+use crate::client::kinds;
 use crate::plan::selection::Selection;
 use crate::ui::error::Error;
 
 #[derive(Args, Clone, Debug)]
 pub struct MachineArg {
     /// A TalosMachine, by name, Node or address
-    #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+    #[arg(value_name = "MACHINE", value_parser = parse::name(kinds::MACHINE_OR_NODE), add = complete::of(kinds::MACHINE_OR_NODE))]
     pub machine: String,
 }
 
 #[derive(Args, Clone, Debug)]
 pub struct MachinesArg {
     /// TalosMachines, by name, Node or address
-    #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+    #[arg(value_name = "MACHINE", required = true, value_parser = parse::name(kinds::MACHINE_OR_NODE), add = complete::of(kinds::MACHINE_OR_NODE))]
     pub names: Vec<String>,
 }
 
@@ -62,7 +60,7 @@ impl WipeFlags {
 #[command(mut_arg("of", |of| of.conflicts_with("machines")))]
 pub struct SelectionArgs {
     /// TalosMachines, by name, Node or address
-    #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector", "pending"], value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+    #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector", "pending"], value_parser = parse::name(kinds::MACHINE_OR_NODE), add = complete::of(kinds::MACHINE_OR_NODE))]
     pub machines: Vec<String>,
     /// Select all approved machines
     #[arg(long, conflicts_with_all = ["machines", "pending", "role", "selector"])]
@@ -71,7 +69,7 @@ pub struct SelectionArgs {
     #[arg(long, conflicts_with_all = ["machines", "role", "selector"])]
     pub pending: bool,
     /// Select machines by role
-    #[arg(long, value_parser = role(), conflicts_with = "machines")]
+    #[arg(long, value_parser = parse::role(), conflicts_with = "machines")]
     pub role: Option<MachineRole>,
     /// Select machines by TalosMachine labels (not Node labels)
     #[arg(short = 'l', long, value_name = "LABELS", conflicts_with = "machines")]

@@ -33,32 +33,14 @@ pub fn parse_named(text: &str, kinds: &[Kind]) -> Result<Named, String> {
     })
 }
 
-pub fn parse_machine(text: &str) -> Result<String, String> {
-    Ok(parse_named(text, &[Kind::Machine])?.name)
+/// Parses a name of one of `kinds`, and keeps its type.
+pub fn named(kinds: &'static [Kind]) -> impl TypedValueParser<Value = Named> {
+    move |text: &str| parse_named(text, kinds)
 }
 
-pub fn parse_machine_or_node(text: &str) -> Result<String, String> {
-    Ok(parse_named(text, kinds::MACHINE_OR_NODE)?.name)
-}
-
-pub fn parse_cluster(text: &str) -> Result<String, String> {
-    Ok(parse_named(text, &[Kind::Cluster])?.name)
-}
-
-pub fn parse_config_patch(text: &str) -> Result<String, String> {
-    Ok(parse_named(text, &[Kind::Patch])?.name)
-}
-
-pub fn parse_status_target(text: &str) -> Result<Named, String> {
-    parse_named(text, kinds::STATUS)
-}
-
-pub fn parse_pause_target(text: &str) -> Result<Named, String> {
-    parse_named(text, kinds::PAUSE)
-}
-
-pub fn parse_undo_target(text: &str) -> Result<Named, String> {
-    parse_named(text, kinds::UNDO)
+/// Like [`named`], but drops the type.
+pub fn name(kinds: &'static [Kind]) -> impl TypedValueParser<Value = String> {
+    named(kinds).map(|parsed| parsed.name)
 }
 
 pub fn parse_object(text: &str) -> Result<Object, String> {

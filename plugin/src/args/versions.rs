@@ -1,16 +1,15 @@
 //! Defines the arguments of `upgrade` and `plan upgrade`.
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::TalosCluster;
 use ichor_api::pin::pin;
 use ichor_api::upgrade::Component;
 use ichor_upgrade::Version;
 
 use super::cluster::ClusterArg;
-use super::complete::complete_machine;
-use super::parse::parse_machine_or_node;
+use crate::args::{complete, parse};
 use crate::client::factory::Factories;
+use crate::client::kinds;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
@@ -27,7 +26,7 @@ pub struct VersionsArgs {
     #[arg(long, value_name = "VERSION")]
     pub kubernetes: Option<Version>,
     /// Pin these workers to the Talos version, instead of setting the cluster's version
-    #[arg(long, value_name = "MACHINE", value_delimiter = ',', requires = "talos", conflicts_with = "kubernetes", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
+    #[arg(long, value_name = "MACHINE", value_delimiter = ',', requires = "talos", conflicts_with = "kubernetes", value_parser = parse::name(kinds::MACHINE_OR_NODE), add = complete::of(kinds::MACHINE))]
     pub machine: Vec<String>,
     /// URL of the Image Factory that is asked about the machines' extensions. Defaults to ICHOR_FACTORY, then the registry of each installer. "none" skips the check
     #[arg(long, value_name = "URL")]

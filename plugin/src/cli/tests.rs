@@ -7,8 +7,9 @@ use clap::CommandFactory as _;
 
 use super::*;
 use crate::args::machines::MachineArg;
-use crate::args::parse::{parse_machine, parse_machine_or_node};
+use crate::args::parse::parse_named;
 use crate::client::flags::parse_timeout;
+use crate::client::kinds;
 use crate::commands::drain::DrainArgs;
 use crate::commands::plan::{PlanAction, PlanArgs};
 
@@ -89,10 +90,15 @@ fn invalid_names_are_rejected() {
         );
     }
     for name in ["cp-1", "tm/cp-1", "talosmachine.ichor.maesh.dev/cp-1"] {
-        assert_eq!(parse_machine(name).unwrap(), "cp-1");
+        assert_eq!(parse_named(name, kinds::MACHINE).unwrap().name, "cp-1");
     }
-    assert_eq!(parse_machine_or_node("node/cp-1").unwrap(), "cp-1");
-    assert!(parse_machine("node/cp-1").is_err());
+    assert_eq!(
+        parse_named("node/cp-1", kinds::MACHINE_OR_NODE)
+            .unwrap()
+            .name,
+        "cp-1"
+    );
+    assert!(parse_named("node/cp-1", kinds::MACHINE).is_err());
 }
 
 #[test]

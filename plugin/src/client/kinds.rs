@@ -47,6 +47,9 @@ pub struct Named {
     pub kind: Option<Kind>,
 }
 
+pub const CLUSTER: &[Kind] = &[Kind::Cluster];
+pub const MACHINE: &[Kind] = &[Kind::Machine];
+pub const PATCH: &[Kind] = &[Kind::Patch];
 /// The types of `status`, `why`, `start`, `resume` and `cancel`.
 pub const STATUS: &[Kind] = &[
     Kind::Cluster,

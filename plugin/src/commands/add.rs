@@ -17,9 +17,10 @@ use crate::actions::write::Call;
 use crate::actions::write::addition::{Addition, NewObject};
 use crate::args::cluster::OfFlag;
 use crate::args::examples;
-use crate::args::parse::{parse_label, parse_machine, parse_machine_or_node, role};
+use crate::args::parse::{self, parse_label};
 use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
 use crate::client::access;
+use crate::client::kinds;
 use crate::client::resources::{self, name_of};
 use crate::client::session::{DryRun, Session};
 use crate::git::Object;
@@ -39,18 +40,18 @@ use crate::watch::wait;
 )]
 pub struct AddArgs {
     /// Name of the new TalosMachine
-    #[arg(value_name = "NAME", value_parser = parse_machine)]
+    #[arg(value_name = "NAME", value_parser = parse::name(kinds::MACHINE))]
     pub name: String,
     /// IP address or host name of the machine's Talos API, with an optional port
     #[arg(long, value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     pub address: String,
     /// The role of the machine
-    #[arg(long, value_parser = role())]
+    #[arg(long, value_parser = parse::role())]
     pub role: MachineRole,
     /// The machine's host name and Node name
     ///
     /// Defaults to NAME if Ichor configures the machine. Set it if the machine already runs in a remote cluster
-    #[arg(long, value_name = "NODE", value_parser = parse_machine_or_node)]
+    #[arg(long, value_name = "NODE", value_parser = parse::name(kinds::MACHINE_OR_NODE))]
     pub node_name: Option<String>,
     /// A label of the TalosMachine, by which patches and installers can select it
     ///

@@ -1,7 +1,6 @@
 //! `kubectl ichor cancel`: cancels an operation, a removal or a join.
 
 use clap::Args;
-use clap_complete::ArgValueCompleter;
 use ichor_api::conditions::JOINING;
 use ichor_api::history::ChangeType;
 use ichor_api::{TalosMachine, TalosOperation};
@@ -17,12 +16,10 @@ use crate::actions::update::update;
 use crate::actions::write::Call;
 use crate::actions::write::flow::GatedWrite;
 use crate::args::cluster::OfFlag;
-use crate::args::complete::complete_change;
-use crate::args::examples;
-use crate::args::parse::parse_status_target;
 use crate::args::write::{OverrideFlag, WriteFlags};
+use crate::args::{complete, examples, parse};
 use crate::client::consent::Consent;
-use crate::client::kinds::Named;
+use crate::client::kinds::{self, Named};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
@@ -38,7 +35,7 @@ use crate::view::rollout::Machines;
 #[command(mut_arg("of", |of| of.conflicts_with("name")))]
 pub struct CancelArgs {
     /// A TalosOperation, a TalosCluster, or a machine by name, Node or address. Optional if only one change is unfinished
-    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_change))]
+    #[arg(value_name = "NAME", value_parser = parse::named(kinds::STATUS), add = complete::change())]
     pub name: Option<Named>,
     #[command(flatten)]
     pub scope: OfFlag,

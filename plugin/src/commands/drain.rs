@@ -1,13 +1,11 @@
 //! `kubectl ichor drain NODE|MACHINE`: reports or watches a drain. It never starts one.
 
 use clap::{Args, Subcommand};
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::{TalosMachine, TalosOperation};
 use serde_json::json;
 
-use crate::args::complete::complete_machine_or_node;
-use crate::args::examples;
-use crate::args::parse::parse_machine_or_node;
+use crate::args::{complete, examples, parse};
+use crate::client::kinds;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
@@ -27,7 +25,7 @@ pub struct DrainArgs {
     #[command(subcommand)]
     pub action: Option<DrainAction>,
     /// A TalosMachine, by name, Node or address
-    #[arg(value_name = "NODE|MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+    #[arg(value_name = "NODE|MACHINE", required = true, value_parser = parse::name(kinds::MACHINE_OR_NODE), add = complete::of(kinds::MACHINE_OR_NODE))]
     pub name: Option<String>,
     /// Watch for changes
     #[arg(short, long)]
@@ -41,7 +39,7 @@ pub enum DrainAction {
     #[command(after_help = examples!("drain status worker-1 -w"))]
     Status {
         /// A TalosMachine, by name, Node or address
-        #[arg(value_name = "NODE|MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+        #[arg(value_name = "NODE|MACHINE", value_parser = parse::name(kinds::MACHINE_OR_NODE), add = complete::of(kinds::MACHINE_OR_NODE))]
         name: String,
         /// Watch for changes
         #[arg(short, long)]

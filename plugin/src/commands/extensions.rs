@@ -6,7 +6,6 @@ mod list;
 mod names;
 
 use clap::{Args, Subcommand};
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::target::{MachineSelector, MachineTarget};
 use ichor_api::{MachineRole, TalosCluster, TalosMachine};
 use ichor_rules::membership::may_be_member;
@@ -17,10 +16,8 @@ use ichor_upgrade::{FactoryRepository, GENERIC, Installer, Version, running};
 
 use self::edit::{ExtensionsArgs, Verb};
 use crate::args::cluster::OfFlag;
-use crate::args::complete::complete_machine;
-use crate::args::examples;
-use crate::args::parse::parse_machine_or_node;
-use crate::args::parse::role;
+use crate::args::{complete, examples, parse};
+use crate::client::kinds;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
@@ -72,10 +69,10 @@ pub enum ExtensionsAction {
 #[derive(Args, Clone, Debug)]
 pub struct ExtensionsScope {
     /// Select the machines with this role. Defaults to all machines
-    #[arg(long, value_parser = role(), conflicts_with_all = ["machine", "selector"])]
+    #[arg(long, value_parser = parse::role(), conflicts_with_all = ["machine", "selector"])]
     pub role: Option<MachineRole>,
     /// Select these TalosMachines or Nodes
-    #[arg(long, value_name = "MACHINE", value_delimiter = ',', conflicts_with = "selector", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
+    #[arg(long, value_name = "MACHINE", value_delimiter = ',', conflicts_with = "selector", value_parser = parse::name(kinds::MACHINE_OR_NODE), add = complete::of(kinds::MACHINE))]
     pub machine: Vec<String>,
     /// Select machines by TalosMachine labels (not Node labels)
     #[arg(short = 'l', long, value_name = "LABELS", value_parser = clap::builder::NonEmptyStringValueParser::new())]

@@ -1,17 +1,15 @@
 //! `kubectl ichor history`: lists the recent and the unfinished changes.
 
 use clap::Args;
-use clap_complete::ArgValueCompleter;
 use ichor_api::TalosMachine;
 use ichor_diagnosis::age::seconds_between;
 use ichor_diagnosis::{State, group_all};
 use k8s_openapi::jiff::tz::TimeZone;
 
 use crate::args::cluster::OfFlag;
-use crate::args::complete::complete_change;
-use crate::args::examples;
-use crate::args::parse::{parse_period, parse_status_target};
-use crate::client::kinds::{Kind, Named};
+use crate::args::parse::{self, parse_period};
+use crate::args::{complete, examples};
+use crate::client::kinds::{self, Kind, Named};
 use crate::client::resources::{self, name_of, node_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit};
@@ -24,7 +22,7 @@ use crate::view::history::{report, table};
 #[command(mut_arg("of", |of| of.conflicts_with("name")))]
 pub struct HistoryArgs {
     /// List only the changes of this cluster, machine, patch or operation, even if it was deleted
-    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_change))]
+    #[arg(value_name = "NAME", value_parser = parse::named(kinds::STATUS), add = complete::change())]
     pub name: Option<Named>,
     #[command(flatten)]
     pub scope: OfFlag,

@@ -1,7 +1,6 @@
 //! `kubectl ichor pause`: pauses one rollout, or the automatic rollouts of a cluster.
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::operation::OperationPhase;
 use ichor_api::start::Start;
 use ichor_api::{TalosCluster, TalosOperation, names};
@@ -12,11 +11,10 @@ use crate::actions::audit;
 use crate::actions::changes::{self, Filter};
 use crate::actions::pause::{require_rollout, route, set_paused};
 use crate::args::cluster::OfFlag;
-use crate::args::complete::complete_pause_target;
-use crate::args::examples;
-use crate::args::parse::parse_status_target;
 use crate::args::write::{OverrideFlag, WriteFlags};
+use crate::args::{complete, examples, parse};
 use crate::client::access;
+use crate::client::kinds;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
@@ -29,8 +27,8 @@ use crate::ui::io::Io;
 #[command(mut_arg("of", |of| of.conflicts_with("target")))]
 pub struct PauseArgs {
     /// A TalosOperation, one of its machines, or a TalosCluster. Optional if only one rollout is unfinished
-    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_pause_target))]
-    pub target: Option<crate::client::kinds::Named>,
+    #[arg(value_name = "NAME", value_parser = parse::named(kinds::STATUS), add = complete::with_rollouts(kinds::CLUSTER, kinds::PAUSE))]
+    pub target: Option<kinds::Named>,
     #[command(flatten)]
     pub scope: OfFlag,
     #[command(flatten)]

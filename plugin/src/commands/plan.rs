@@ -1,16 +1,14 @@
 //! `kubectl ichor plan`: checks a removal, replacement, upgrade, reboot or shutdown without starting it.
 
 use clap::{Args, Subcommand};
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::operation::NodeAction;
 use ichor_text::printable;
 use serde::Serialize;
 
-use crate::args::complete::{complete_machine, complete_machine_or_node};
-use crate::args::examples;
 use crate::args::machines::{MachineArg, SelectionArgs};
-use crate::args::parse::parse_machine_or_node;
 use crate::args::versions::{VersionsArgs, factories, stored, with_targets};
+use crate::args::{complete, examples, parse};
+use crate::client::kinds;
 use crate::client::session::Session;
 use crate::client::target;
 use crate::plan::disruption::Disruption;
@@ -43,10 +41,10 @@ pub enum PlanAction {
     #[command(after_help = examples!("plan replace cp-2 --with cp-4"))]
     Replace {
         /// Name of the TalosMachine to replace, or its Node
-        #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+        #[arg(value_name = "MACHINE", value_parser = parse::name(kinds::MACHINE_OR_NODE), add = complete::of(kinds::MACHINE_OR_NODE))]
         machine: String,
         /// The new TalosMachine. If omitted, the same machine is wiped and joins again
-        #[arg(long, value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
+        #[arg(long, value_name = "MACHINE", value_parser = parse::name(kinds::MACHINE_OR_NODE), add = complete::of(kinds::MACHINE))]
         with: Option<String>,
     },
     /// Check whether machines can be rebooted

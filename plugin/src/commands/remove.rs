@@ -1,14 +1,12 @@
 //! `kubectl ichor remove`.
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 
 use crate::actions::remove::{self, Afterward};
-use crate::args::complete::complete_machine;
-use crate::args::examples;
 use crate::args::machines::WipeFlags;
-use crate::args::parse::parse_machine_or_node;
 use crate::args::write::OverrideFlag;
+use crate::args::{complete, examples, parse};
+use crate::client::kinds;
 use crate::client::session::Session;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
@@ -20,7 +18,7 @@ use crate::ui::io::Io;
 )]
 pub struct RemoveArgs {
     /// Names of TalosMachines. Node names are accepted except with --yes
-    #[arg(value_name = "MACHINE", required = true, value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
+    #[arg(value_name = "MACHINE", required = true, value_parser = parse::name(kinds::MACHINE_OR_NODE), add = complete::of(kinds::MACHINE))]
     pub machines: Vec<String>,
     #[command(flatten)]
     pub wipe: WipeFlags,

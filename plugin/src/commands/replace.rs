@@ -7,7 +7,6 @@ mod preflight;
 use std::time::Duration;
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{JOINING, MachineReadyReason, READY};
 use ichor_rules::{Rule, Verdict};
@@ -17,11 +16,10 @@ use crate::actions::audit;
 use crate::actions::gated::{self, Batch};
 use crate::actions::remove::{self, Afterward, RemovalRequest};
 use crate::actions::write::Call;
-use crate::args::complete::complete_machine;
-use crate::args::examples;
 use crate::args::machines::{MachineArg, WipeFlags};
-use crate::args::parse::parse_machine_or_node;
+use crate::args::{complete, examples, parse};
 use crate::client::consent::Consent;
+use crate::client::kinds;
 use crate::client::objects::Objects;
 use crate::client::removed::became;
 use crate::client::resources::{self, name_of};
@@ -45,7 +43,7 @@ use crate::watch::wait;
 #[command(after_help = examples!("replace cp-2 --with cp-4", "replace worker-1"))]
 pub struct ReplaceArgs {
     /// The new TalosMachine, in maintenance mode. If omitted, the same machine is wiped and joins again
-    #[arg(long, value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
+    #[arg(long, value_name = "MACHINE", value_parser = parse::name(kinds::MACHINE_OR_NODE), add = complete::of(kinds::MACHINE))]
     pub with: Option<String>,
     #[command(flatten)]
     pub target: MachineArg,

@@ -1,13 +1,11 @@
 //! `kubectl ichor reset`.
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 
 use crate::actions::remove::{Afterward, reset};
-use crate::args::complete::complete_machine;
-use crate::args::examples;
 use crate::args::machines::WipeFlags;
-use crate::args::parse::parse_machine_or_node;
+use crate::args::{complete, examples, parse};
+use crate::client::kinds;
 use crate::client::session::Session;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
@@ -19,7 +17,7 @@ use crate::ui::io::Io;
 #[command(after_help = examples!("reset worker-1 -w", "reset worker-1 --dry-run"))]
 pub struct ResetArgs {
     /// Name of a TalosMachine. The name of its Node is accepted except with --yes
-    #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine))]
+    #[arg(value_name = "MACHINE", value_parser = parse::name(kinds::MACHINE_OR_NODE), add = complete::of(kinds::MACHINE))]
     pub machine: String,
     #[command(flatten)]
     pub wipe: WipeFlags,

@@ -6,7 +6,6 @@ pub mod consent;
 pub mod skip;
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::machine::EntryState;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosMachine, TalosOperation, names};
@@ -20,13 +19,11 @@ use serde_json::Value;
 use crate::actions::audit;
 use crate::actions::changes::{self, Filter};
 use crate::args::cluster::OfFlag;
-use crate::args::complete::{complete_machine_or_node, complete_resume_target};
-use crate::args::examples;
-use crate::args::parse::{parse_machine_or_node, parse_status_target};
 use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
+use crate::args::{complete, examples, parse};
 use crate::client::access;
 use crate::client::consent::Consent;
-use crate::client::kinds::{Kind, Named};
+use crate::client::kinds::{self, Kind, Named};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
@@ -44,12 +41,12 @@ use crate::watch::work;
 #[command(mut_arg("of", |of| of.conflicts_with_all(["target", "skip"])))]
 pub struct ResumeArgs {
     /// A TalosMachine, a TalosOperation, a TalosCluster, or a TalosConfigPatch whose trial has failed. Optional if only one operation is paused
-    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_resume_target))]
+    #[arg(value_name = "NAME", value_parser = parse::named(kinds::STATUS), add = complete::with_rollouts(kinds::MACHINE, kinds::STATUS))]
     pub target: Option<Named>,
     #[command(flatten)]
     pub scope: OfFlag,
     /// Continue a rollout without these machines. A machine that did not recover from its reboot requires the RBAC verb override
-    #[arg(long, value_name = "MACHINE", value_delimiter = ',', value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+    #[arg(long, value_name = "MACHINE", value_delimiter = ',', value_parser = parse::name(kinds::MACHINE_OR_NODE), add = complete::of(kinds::MACHINE_OR_NODE))]
     pub skip: Vec<String>,
     /// Let other machines change although the machine NAME has not recovered from its last change. Requires the RBAC verb override
     #[arg(long, requires = "target", conflicts_with = "skip")]

@@ -2,7 +2,6 @@
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::installation::InstallationState;
 use ichor_api::machine::MachineRole;
@@ -19,11 +18,9 @@ use crate::actions::start;
 use crate::actions::submit;
 use crate::actions::submit::Submission;
 use crate::args::cluster::OfFlag;
-use crate::args::complete::complete_machine;
-use crate::args::examples;
 use crate::args::machines::SelectionArgs;
-use crate::args::parse::role;
 use crate::args::write::{WatchFlag, WriteFlags};
+use crate::args::{complete, examples, parse};
 use crate::client::consent::Consent;
 use crate::client::kinds;
 use crate::client::kinds::Named;
@@ -49,7 +46,7 @@ pub struct RollbackArgs {
     /// TalosMachines, by name, Node or address
     ///
     /// A TalosCluster or its last upgrade selects all of its upgraded machines
-    #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector"], value_parser = crate::args::parse::parse_pause_target, add = ArgValueCompleter::new(complete_machine))]
+    #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector"], value_parser = parse::named(kinds::PAUSE), add = complete::of(kinds::MACHINE))]
     pub machines: Vec<crate::client::kinds::Named>,
     /// Pass the health checks that fail now
     #[arg(long)]
@@ -58,7 +55,7 @@ pub struct RollbackArgs {
     #[arg(long, conflicts_with_all = ["machines", "role", "selector"])]
     pub all: bool,
     /// Select the machines with this role that run the last upgrade
-    #[arg(long, value_parser = role(), conflicts_with = "machines")]
+    #[arg(long, value_parser = parse::role(), conflicts_with = "machines")]
     pub role: Option<MachineRole>,
     /// Select the machines with these TalosMachine labels that run the last upgrade
     #[arg(short = 'l', long, value_name = "LABELS", conflicts_with = "machines", value_parser = NonEmptyStringValueParser::new())]

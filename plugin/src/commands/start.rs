@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use clap_complete::ArgValueCompleter;
 use ichor_api::TalosOperation;
 use ichor_api::operation::OperationPhase;
 use ichor_api::start::Start;
@@ -16,12 +15,11 @@ use crate::actions::audit;
 use crate::actions::changes::{self, Filter};
 use crate::actions::start::{self, LIFETIME, Scope, check_unpaused};
 use crate::args::cluster::OfFlag;
-use crate::args::complete::complete_change;
-use crate::args::examples;
-use crate::args::parse::{parse_lifetime, parse_status_target};
+use crate::args::parse::{self, parse_lifetime};
 use crate::args::write::{WatchFlag, WriteFlags};
+use crate::args::{complete, examples};
 use crate::client::consent::Consent;
-use crate::client::kinds::Named;
+use crate::client::kinds::{self, Named};
 use crate::client::objects::Objects;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::Session;
@@ -37,7 +35,7 @@ use crate::watch::work;
 #[command(mut_arg("of", |of| of.conflicts_with("name")))]
 pub struct StartArgs {
     /// A TalosOperation or TalosConfigPatch, or its cluster or machine. Optional if only one change is unfinished
-    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_change))]
+    #[arg(value_name = "NAME", value_parser = parse::named(kinds::STATUS), add = complete::change())]
     pub name: Option<Named>,
     #[command(flatten)]
     pub scope: OfFlag,

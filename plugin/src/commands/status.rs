@@ -4,16 +4,13 @@ pub mod machine;
 pub mod operation;
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use futures::future::OptionFuture;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosHistory, TalosMachine, TalosOperation};
 
 use crate::actions::patch;
 use crate::args::cluster::OfFlag;
-use crate::args::complete::complete_status_target;
-use crate::args::examples;
-use crate::args::parse::parse_status_target;
-use crate::client::kinds::{Kind, Named};
+use crate::args::{complete, examples, parse};
+use crate::client::kinds::{self, Kind, Named};
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
@@ -30,7 +27,7 @@ use crate::watch::{Frame, Watch};
 #[command(mut_arg("of", |of| of.conflicts_with("name")))]
 pub struct StatusArgs {
     /// A TalosCluster, TalosMachine, Node, TalosOperation (top/NAME) or TalosConfigPatch (tcp/NAME). Defaults to all clusters in the namespace
-    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_status_target))]
+    #[arg(value_name = "NAME", value_parser = parse::named(kinds::STATUS), add = complete::typed(&[Kind::Cluster, Kind::Machine, Kind::Node], kinds::STATUS))]
     pub name: Option<Named>,
     #[command(flatten)]
     pub scope: OfFlag,

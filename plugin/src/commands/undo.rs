@@ -1,18 +1,15 @@
 //! `kubectl ichor undo`: takes back one upgrade or patch.
 
 use clap::Args;
-use clap_complete::ArgValueCompleter;
 use serde::Serialize;
 
 use crate::actions::audit::{self, AuditRecord};
 use crate::actions::undo::select::{self, Chosen};
 use crate::actions::undo::{Done, Options, Scene, patch, upgrade};
 use crate::args::cluster::OfFlag;
-use crate::args::complete::complete_undo_target;
-use crate::args::examples;
-use crate::args::parse::parse_undo_target;
 use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
-use crate::client::kinds::Named;
+use crate::args::{complete, examples, parse};
+use crate::client::kinds::{self, Kind, Named};
 use crate::client::resources::{name_of, no_cluster};
 use crate::client::session::Session;
 use crate::ui::error::Error;
@@ -29,7 +26,7 @@ pub struct UndoArgs {
     /// The TalosOperation of an upgrade, even if it was deleted, tcp/NAME or tcl/NAME. Defaults to the newest change
     ///
     /// tcl/NAME stands for a target in the spec that no operation has begun to apply, and talos-VERSION for a Talos upgrade that the history lacks
-    #[arg(value_name = "CHANGE", value_parser = parse_undo_target, add = ArgValueCompleter::new(complete_undo_target))]
+    #[arg(value_name = "CHANGE", value_parser = parse::named(kinds::UNDO), add = complete::typed(&[Kind::Operation, Kind::Patch], kinds::UNDO))]
     pub change: Option<Named>,
     /// Pass the health checks that fail now
     #[arg(long)]

@@ -1,16 +1,14 @@
 //! The `where` command: finds the repository, branch and file that an object is deployed from.
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_gitops::tracking::TrackingDecision;
 use serde::Serialize;
 
 use crate::actions::write::gather::of_object;
 use crate::actions::write::gitops;
-use crate::args::complete::complete_object;
-use crate::args::examples;
 use crate::args::parse::parse_object;
-use crate::client::kinds::Object;
+use crate::args::{complete, examples};
+use crate::client::kinds::{self, Object};
 use crate::client::session::Session;
 use crate::git;
 use crate::git::location::Source;
@@ -24,7 +22,7 @@ use crate::ui::table::Table;
 #[command(after_help = examples!("where worker-1", "where tcp/inotify"))]
 pub struct WhereArgs {
     /// The object to locate. KIND defaults to talosmachine
-    #[arg(value_name = "KIND/NAME", value_parser = parse_object, add = ArgValueCompleter::new(complete_object))]
+    #[arg(value_name = "KIND/NAME", value_parser = parse_object, add = complete::typed(kinds::MACHINE, kinds::DECLARED))]
     pub object: Object,
 }
 

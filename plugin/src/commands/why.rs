@@ -1,15 +1,12 @@
 //! `kubectl ichor why`.
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_diagnosis::advice;
 
 use crate::actions::why;
 use crate::args::cluster::OfFlag;
-use crate::args::complete::complete_why_target;
-use crate::args::examples;
-use crate::args::parse::parse_status_target;
-use crate::client::kinds::Named;
+use crate::args::{complete, examples, parse};
+use crate::client::kinds::{self, Named};
 use crate::client::session::Session;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
@@ -21,7 +18,7 @@ use crate::watch::wait;
 #[command(mut_arg("of", |of| of.conflicts_with("machine")))]
 pub struct WhyArgs {
     /// A TalosCluster, TalosOperation or TalosConfigPatch, or a machine by name, Node or address. Defaults to everything in the namespace
-    #[arg(value_name = "NAME", value_parser = parse_status_target, add = ArgValueCompleter::new(complete_why_target))]
+    #[arg(value_name = "NAME", value_parser = parse::named(kinds::STATUS), add = complete::typed(kinds::MACHINE_OR_NODE, kinds::STATUS))]
     pub machine: Option<Named>,
     #[command(flatten)]
     pub scope: OfFlag,

@@ -1,7 +1,6 @@
 //! `kubectl ichor config delete-patch`.
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_machine_config::data::removal_note;
 use ichor_machine_config::{Entries, ParsedPatch};
 use ichor_text::printable;
@@ -10,10 +9,9 @@ use serde_json::Value;
 use crate::actions::gated::{self, Batch};
 use crate::actions::patch;
 use crate::actions::write::Call;
-use crate::args::complete::complete_config_patch;
-use crate::args::examples;
-use crate::args::parse::parse_config_patch;
 use crate::args::write::{OverrideFlag, UrgencyFlags, WatchFlag, WriteFlags, on_server};
+use crate::args::{complete, examples, parse};
+use crate::client::kinds;
 use crate::client::session::Session;
 use crate::plan::write::Action;
 use crate::ui::error::{Error, exit};
@@ -30,7 +28,7 @@ use crate::watch::work;
 #[command(after_help = examples!("config delete-patch inotify -w"))]
 pub struct DeletePatchArgs {
     /// Names of TalosConfigPatches
-    #[arg(value_name = "PATCH", required = true, value_parser = parse_config_patch, add = ArgValueCompleter::new(complete_config_patch))]
+    #[arg(value_name = "PATCH", required = true, value_parser = parse::name(kinds::PATCH), add = complete::of(kinds::PATCH))]
     pub names: Vec<String>,
     #[command(flatten)]
     pub urgency: UrgencyFlags,

@@ -1,15 +1,13 @@
 //! `kubectl ichor config diff`: reports pending changes and drift.
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::TalosMachine;
 use ichor_diagnosis::advice::Advice;
 use ichor_machine_config::differences;
 
 use crate::actions::patch::{parsed_patches, warn_if_stale};
-use crate::args::complete::complete_machine_or_node;
-use crate::args::examples;
-use crate::args::parse::parse_machine_or_node;
+use crate::args::{complete, examples, parse};
+use crate::client::kinds;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::find;
@@ -22,7 +20,7 @@ use crate::view::config::{Machine, Report, Setting, Unchecked};
 #[command(after_help = examples!("config diff worker-1"))]
 pub struct DiffArgs {
     /// A TalosMachine or Node. Defaults to all machines in the namespace
-    #[arg(value_name = "MACHINE", value_parser = parse_machine_or_node, add = ArgValueCompleter::new(complete_machine_or_node))]
+    #[arg(value_name = "MACHINE", value_parser = parse::name(kinds::MACHINE_OR_NODE), add = complete::of(kinds::MACHINE_OR_NODE))]
     pub machine: Option<String>,
 }
 

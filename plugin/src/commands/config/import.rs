@@ -6,7 +6,6 @@ mod existing;
 use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
-use clap_complete::engine::ArgValueCompleter;
 use ichor_api::MachineRole;
 use ichor_import::{Conversion, Error as ImportError, Layout, Manifests, Options};
 use ichor_text::{count, is_unprintable, printable};
@@ -15,9 +14,9 @@ use serde_json::Value;
 use self::directory::{Directory, Files};
 use self::existing::Existing;
 use super::files::create_all;
-use crate::args::complete::{complete_cluster, complete_machine};
-use crate::args::examples;
-use crate::args::parse::{parse_cluster, parse_machine, role};
+use crate::args::parse::{self, parse_named};
+use crate::args::{complete, examples};
+use crate::client::kinds;
 use crate::ui::error::{Error, exit};
 use crate::ui::format::Output;
 use crate::ui::io::{Env, Io};
@@ -52,17 +51,17 @@ pub struct ImportArgs {
     /// The TalosCluster to target
     ///
     /// Defaults to the cluster name in the input, or else to the cluster of the patches in --output-dir
-    #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster, add = ArgValueCompleter::new(complete_cluster))]
+    #[arg(long, value_name = "CLUSTER", value_parser = parse::name(kinds::CLUSTER), add = complete::of(kinds::CLUSTER))]
     pub of: Option<String>,
     /// The role that plain patch files target
     ///
     /// Defaults to both roles
-    #[arg(long, value_parser = role())]
+    #[arg(long, value_parser = parse::role())]
     pub role: Option<MachineRole>,
     /// A TalosMachine that plain patch files target
     ///
     /// Can be repeated
-    #[arg(long, value_name = "MACHINE", value_parser = parse_machine, add = ArgValueCompleter::new(complete_machine))]
+    #[arg(long, value_name = "MACHINE", value_parser = parse::name(kinds::MACHINE), add = complete::of(kinds::MACHINE))]
     pub machine: Vec<String>,
     /// The TalosMachine of a host or Omni machine ID, if it is not named after the host
     ///
@@ -329,14 +328,14 @@ fn to_yaml(objects: &[Value]) -> Result<String, Error> {
 
 fn parse_file(text: &str) -> Result<PathBuf, String> {
     if let (_, Some(machine)) = ichor_import::split_machine(text.as_ref()) {
-        parse_machine(&machine)?;
+        parse_named(&machine, kinds::MACHINE)?;
     }
     Ok(text.into())
 }
 
 fn parse_rename(text: &str) -> Result<(String, String), String> {
     let (host, machine) = text.split_once('=').ok_or("expected HOST=MACHINE")?;
-    Ok((host.to_owned(), parse_machine(machine)?))
+    Ok((host.to_owned(), parse_named(machine, kinds::MACHINE)?.name))
 }
 
 fn parse_prefix(text: &str) -> Result<String, String> {

@@ -5,7 +5,6 @@ mod editor;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use clap_complete::engine::ArgValueCompleter;
 use ichor_machine_config::Consent;
 use ichor_machine_config::{ParsedPatch, wait_for_boot};
 use ichor_text::abridged;
@@ -20,10 +19,9 @@ use crate::actions::write::Call;
 use crate::actions::write::content::{self, Content};
 use crate::actions::write::flow::GatedWrite;
 use crate::actions::write::outcome::Ended;
-use crate::args::complete::complete_config_patch;
-use crate::args::examples;
-use crate::args::parse::parse_config_patch;
 use crate::args::write::{OverrideFlag, UrgencyFlags, WatchFlag, WriteFlags, on_server};
+use crate::args::{complete, examples, parse};
+use crate::client::kinds;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::plan::write::Action;
@@ -43,7 +41,7 @@ use crate::watch::work;
 #[command(mut_arg("dry_run", on_server))]
 pub struct UpdatePatchArgs {
     /// Name of a TalosConfigPatch
-    #[arg(value_name = "PATCH", value_parser = parse_config_patch, add = ArgValueCompleter::new(complete_config_patch))]
+    #[arg(value_name = "PATCH", value_parser = parse::name(kinds::PATCH), add = complete::of(kinds::PATCH))]
     pub name: String,
     /// File containing a Talos patch or the TalosConfigPatch, or - for stdin. If omitted, opens KUBE_EDITOR or EDITOR
     #[arg(short, long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
