@@ -22,7 +22,7 @@ pub struct AuditRecord {
     pub object: ObjectReference,
     /// The time on the API server's clock, to the second.
     pub time: String,
-    pub pull_request: Option<PullRequestReference>,
+    pub pull_request: Option<PullRequest>,
     pub notice: Option<String>,
     #[serde(flatten)]
     pub gitops: GitOpsReport,
@@ -92,27 +92,6 @@ pub struct ObjectReference {
     pub name: String,
 }
 
-/// A pull request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct PullRequestReference {
-    /// The web URL.
-    pub url: String,
-    /// The source branch.
-    pub branch: String,
-    /// `open`, `merged` or `closed`.
-    pub state: String,
-}
-
-impl From<&PullRequest> for PullRequestReference {
-    fn from(request: &PullRequest) -> Self {
-        Self {
-            url: request.url.clone(),
-            branch: request.branch.clone(),
-            state: request.state.to_string(),
-        }
-    }
-}
-
 impl AuditRecord {
     pub fn new(session: &Session, actor: String, action: &str, kind: &str, name: &str) -> Self {
         Self {
@@ -132,7 +111,7 @@ impl AuditRecord {
 
     /// Records the pull request. A dry run has no `outcome`.
     pub fn add_outcome(&mut self, outcome: Option<&Outcome>) {
-        self.pull_request = outcome.and_then(Outcome::request).map(Into::into);
+        self.pull_request = outcome.and_then(Outcome::request).cloned();
         self.gitops.git = outcome.map(Into::into);
     }
 }

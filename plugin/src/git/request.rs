@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use http::Method;
 use k8s_openapi::jiff::Timestamp;
+use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
@@ -23,24 +24,29 @@ pub(super) const REDIRECTS: usize = 5;
 /// The maximum number of list pages to read.
 const PAGES: usize = 10;
 
-/// A pull request; on GitLab a merge request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A pull request; on GitLab a merge request. The serialized fields appear in `-o json`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PullRequest {
     /// Its number in the repository.
+    #[serde(skip)]
     pub number: u64,
     /// The web URL.
     pub url: String,
     /// The source branch.
     pub branch: String,
     /// The target branch.
+    #[serde(skip)]
     pub base: String,
     /// `open`, `merged` or `closed`.
     pub state: &'static str,
     /// Its title.
+    #[serde(skip)]
     pub title: String,
     /// Its description.
+    #[serde(skip)]
     pub body: String,
     /// When it was merged or closed.
+    #[serde(skip)]
     pub closed_at: Option<Timestamp>,
 }
 
