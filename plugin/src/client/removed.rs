@@ -9,50 +9,31 @@ use ichor_text::printable;
 use crate::client::resources::{self, namespace_of};
 use crate::client::session::Session;
 
-/// A removal that has ended.
-#[derive(Debug)]
-pub struct Removal<'c> {
-    record: &'c RemovalRecord,
+/// Describes when and how a removal ended.
+fn sentence(record: &RemovalRecord, clock: Clock) -> String {
+    let by = record.requested_by.as_ref();
+    let by = by.map_or_else(String::new, |user| {
+        format!(" requested by {}", printable(user))
+    });
+    let ago = clock.ago(&record.finished_at);
+    let meaning = match record.outcome {
+        RemovalOutcome::NotSeenAgain => {
+            " The machine was reset and has not come back online. Power it on to reuse it."
+        }
+        RemovalOutcome::TakenBack => " The removal was canceled.",
+        RemovalOutcome::Wiped | RemovalOutcome::NotWiped | RemovalOutcome::Unknown => "",
+    };
+    let outcome = record.outcome.as_str();
+    format!("The removal{by} ended {ago} with the outcome {outcome}.{meaning}")
 }
 
-impl Removal<'_> {
-    /// The name of the machine.
-    pub fn machine(&self) -> &str {
-        &self.record.machine
-    }
-
-    /// How the removal ended.
-    pub fn outcome(&self) -> RemovalOutcome {
-        self.record.outcome
-    }
-
-    /// Describes when and how the removal ended.
-    pub fn sentence(&self, clock: Clock) -> String {
-        let record = self.record;
-        let by = record.requested_by.as_ref();
-        let by = by.map_or_else(String::new, |user| {
-            format!(" requested by {}", printable(user))
-        });
-        let ago = clock.ago(&record.finished_at);
-        let meaning = match record.outcome {
-            RemovalOutcome::NotSeenAgain => {
-                " The machine was reset and has not come back online. Power it on to reuse it."
-            }
-            RemovalOutcome::TakenBack => " The removal was canceled.",
-            RemovalOutcome::Wiped | RemovalOutcome::NotWiped | RemovalOutcome::Unknown => "",
-        };
-        let outcome = record.outcome.as_str();
-        format!("The removal{by} ended {ago} with the outcome {outcome}.{meaning}")
-    }
-}
-
-/// Returns the removals of all `clusters`, most recent first.
-pub fn removals(clusters: &[TalosCluster]) -> Vec<Removal<'_>> {
+/// The most recent removal of `machine` in any of the `clusters`.
+pub fn last_removal<'c>(clusters: &'c [TalosCluster], machine: &str) -> Option<&'c RemovalRecord> {
     let statuses = clusters.iter().flat_map(|cluster| &cluster.status);
-    let records = statuses.flat_map(|status| &status.removals);
-    let mut removals: Vec<_> = records.map(|record| Removal { record }).collect();
-    removals.sort_by_key(|removal| std::cmp::Reverse(removal.record.finished_at.0));
-    removals
+    statuses
+        .flat_map(|status| &status.removals)
+        .filter(|record| record.machine == machine)
+        .min_by_key(|record| std::cmp::Reverse(record.finished_at.0))
 }
 
 /// Describes the leftovers of a removed machine, or how its removal ended.
@@ -62,11 +43,7 @@ pub(crate) async fn became(session: &Session, name: &str) -> Option<String> {
     let left = clusters
         .iter()
         .find_map(|cluster| leftover(cluster, name, &session.given));
-    left.or_else(|| {
-        let removals = removals(&clusters);
-        let of_machine = removals.iter().find(|removal| removal.machine() == name)?;
-        Some(of_machine.sentence(session.clock()))
-    })
+    left.or_else(|| Some(sentence(last_removal(&clusters, name)?, session.clock())))
 }
 
 /// Describes the leftovers of `machine` that the cluster's status lists.

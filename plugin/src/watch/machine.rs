@@ -5,7 +5,7 @@ use ichor_diagnosis::Given;
 use serde_json::json;
 
 use crate::client::objects::Objects;
-use crate::client::removed::{self, leftover};
+use crate::client::removed::{last_removal, leftover};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, exit, ichor};
@@ -28,13 +28,11 @@ pub async fn report_removed(
     let clusters = resources::clusters(session, Some(&session.namespace), None)
         .await
         .unwrap_or_default();
-    let removals = removed::removals(&clusters);
-    let last = removals.iter().find(|removal| removal.machine() == name);
     let report = json!({
         "machine": name,
         "namespace": session.namespace,
         "exists": false,
-        "outcome": last.map(removed::Removal::outcome),
+        "outcome": last_removal(&clusters, name).map(|record| record.outcome),
         "message": message,
     });
     io.document(&report).map(drop)
