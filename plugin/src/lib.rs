@@ -33,7 +33,6 @@ use crate::ui::output;
 pub mod internal {
     pub use crate::actions::gated::{Batch, run_until};
     pub use crate::actions::write::Call;
-    pub use crate::client::access::AccessReview;
     pub use crate::client::flags::{ConnectionFlags, Timeout};
     pub use crate::client::session::Session;
     pub use crate::client::{kubeconfig, percent};

@@ -11,14 +11,12 @@ use k8s_openapi::api::authorization::v1::{
     SelfSubjectRulesReview, SelfSubjectRulesReviewSpec,
 };
 use k8s_openapi::api::rbac::v1::ClusterRole;
-use serde::Serialize;
 
 use crate::client::session::{DryRun, Session};
 use crate::ui::error::{Error, Request};
 
 /// The permission that the caller needs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessReview {
     /// `override`.
     pub verb: &'static str,

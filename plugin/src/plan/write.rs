@@ -7,17 +7,13 @@
 mod message;
 
 use ichor_api::cluster::{Approval, GitOpsSpec};
-use ichor_api::names;
 use ichor_gitops::repository::{same_repository, shown};
 use ichor_gitops::tracking::{CannotTell, Tracking, TrackingDecision};
-use serde::Serialize;
 
-use crate::client::access::AccessReview;
 use crate::git::location::Source;
 
 /// A write that may have to go through Git.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Action {
     /// `spec.approved` of a TalosMachine becomes true.
     Approve,
@@ -40,19 +36,6 @@ pub enum Action {
 }
 
 impl Action {
-    /// Every action.
-    pub const ALL: [Self; 9] = [
-        Self::Approve,
-        Self::Reject,
-        Self::UpdatePatch,
-        Self::DeletePatch,
-        Self::DeleteMachine,
-        Self::Upgrade,
-        Self::Pause,
-        Self::Resume,
-        Self::Extensions,
-    ];
-
     /// The verb in Events, records and branch names.
     pub fn verb(self) -> &'static str {
         match self {
@@ -100,11 +83,6 @@ impl Action {
             _ => self.verb(),
         };
         format!("{verb}{suffix}")
-    }
-
-    /// Whether the action requires the annotation `ichor.maesh.dev/allow-delete`.
-    fn needs_consent(self) -> bool {
-        self == Self::DeleteMachine
     }
 }
 
@@ -155,8 +133,7 @@ pub struct Snapshot<'a> {
 }
 
 /// The edit that a pull request makes to the manifest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Edit {
     /// Sets the fields that the write sets.
     SetFields,
@@ -170,8 +147,7 @@ pub enum Edit {
 }
 
 /// A pull request that can be opened.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PullRequest {
     /// URL of the repository, without credentials.
     pub repository: String,
@@ -189,8 +165,7 @@ pub struct PullRequest {
 }
 
 /// The step that follows an override.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AfterWrite {
     /// Open a pull request with the same change.
     Propose(PullRequest),
@@ -202,8 +177,7 @@ pub enum AfterWrite {
 }
 
 /// Why a write is refused without `--override`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// The object is managed from Git, and `spec.gitops.repository` is not set.
     NoRepository,
@@ -218,8 +192,7 @@ pub enum Reason {
 }
 
 /// The plan for a gated write.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WritePlan {
     /// Write directly. No override is involved, so nothing is checked, recorded or labeled, even
     /// with `--override`.
@@ -228,10 +201,6 @@ pub enum WritePlan {
     PullRequest(PullRequest),
     /// Check that the caller has the verb `override`, write, and only then update Git.
     Override {
-        /// The access review to run as the caller before any write.
-        review: AccessReview,
-        /// Whether to set the allow-delete annotation first.
-        sets_allow_delete: bool,
         /// The step that follows the write.
         then: AfterWrite,
     },
@@ -276,17 +245,7 @@ pub fn plan_write(snapshot: &Snapshot<'_>) -> WritePlan {
         },
         Gate::Closed { why, .. } => AfterWrite::LeavePatch { notice: why },
     };
-    WritePlan::Override {
-        review: AccessReview {
-            verb: names::OVERRIDE_VERB,
-            group: names::GROUP.to_owned(),
-            resource: snapshot.action.resource().to_owned(),
-            namespace: snapshot.namespace.to_owned(),
-            name: snapshot.name.to_owned(),
-        },
-        sets_allow_delete: snapshot.action.needs_consent() && !snapshot.allow_delete.live,
-        then: possible,
-    }
+    WritePlan::Override { then: possible }
 }
 
 /// The restriction on a write, before `--override` is considered.

@@ -6,11 +6,11 @@ use ichor_api::cluster::{Approval, GitOpsSpec};
 use ichor_gitops::tracking::{
     ArgoCdMark, ArgoCdOwner, CannotTell, FluxKind, FluxMark, FluxOwner, Tracking, TrackingDecision,
 };
+use kubectl_ichor::internal::Source;
 use kubectl_ichor::internal::write::{
     Action, AfterWrite, AllowDelete, Edit, Policy, PullRequest, Reason, Snapshot, WritePlan,
     plan_write,
 };
-use kubectl_ichor::internal::{AccessReview, Source};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Tracked {
@@ -57,9 +57,21 @@ struct Row {
     flag: bool,
 }
 
+const ACTIONS: [Action; 9] = [
+    Action::Approve,
+    Action::Reject,
+    Action::UpdatePatch,
+    Action::DeletePatch,
+    Action::DeleteMachine,
+    Action::Upgrade,
+    Action::Pause,
+    Action::Resume,
+    Action::Extensions,
+];
+
 fn every_row() -> Vec<Row> {
     let mut rows = Vec::new();
-    for action in Action::ALL {
+    for action in ACTIONS {
         for tracked in [
             Tracked::Nobody,
             Tracked::Argo,
@@ -254,7 +266,7 @@ fn answer(plan: &WritePlan) -> Answer {
         WritePlan::Direct => Answer::Direct,
         WritePlan::Refused { reason, .. } => Answer::Refused(reason_word(reason)),
         WritePlan::PullRequest(pull_request) => propose(pull_request, false),
-        WritePlan::Override { then, .. } => match then {
+        WritePlan::Override { then } => match then {
             AfterWrite::Propose(pull_request) => propose(pull_request, true),
             AfterWrite::LeavePatch { .. } => Answer::WriteAndLeavePatch,
         },
@@ -494,37 +506,6 @@ fn every_combination_matches_the_oracle() {
 // Properties that the table does not cover.
 
 #[test]
-fn override_reviews_the_exact_object_and_deletions_set_allow_delete() {
-    for row in every_row().into_iter().filter(|row| row.flag) {
-        let WritePlan::Override {
-            review,
-            sets_allow_delete,
-            ..
-        } = plan(row)
-        else {
-            continue;
-        };
-        let resource = match row.action {
-            Action::Approve | Action::Reject | Action::DeleteMachine => "talosmachines",
-            Action::UpdatePatch | Action::DeletePatch => "talosconfigpatches",
-            Action::Upgrade | Action::Pause | Action::Resume | Action::Extensions => {
-                "talosclusters"
-            }
-        };
-        let expected = AccessReview {
-            verb: "override",
-            group: "ichor.maesh.dev".to_owned(),
-            resource: resource.to_owned(),
-            namespace: "default".into(),
-            name: "m1".into(),
-        };
-        assert_eq!(review, expected, "{row:?}");
-        let guarded = row.action == Action::DeleteMachine;
-        assert_eq!(sets_allow_delete, guarded && !row.consent.live, "{row:?}");
-    }
-}
-
-#[test]
 fn gated_objects_are_never_written_without_override() {
     for row in every_row().into_iter().filter(|row| !row.flag) {
         assert!(!matches!(plan(row), WritePlan::Override { .. }), "{row:?}");
@@ -637,7 +618,7 @@ fn plans_omit_credentials_from_repository_urls() {
                 },
                 override_asked: flag,
             });
-            let text = format!("{plan:?} {}", serde_json::to_string(&plan).unwrap());
+            let text = format!("{plan:?}");
             assert!(text.contains("git.example.com"), "{text}");
             assert!(!text.contains("s3cret"), "{text}");
         }
@@ -646,7 +627,7 @@ fn plans_omit_credentials_from_repository_urls() {
 
 #[test]
 fn audit_action_names_match_the_specification() {
-    let names: Vec<(String, String)> = Action::ALL
+    let names: Vec<(String, String)> = ACTIONS
         .iter()
         .map(|action| (action.audit(false), action.audit(true)))
         .collect();

@@ -79,7 +79,7 @@ impl Remove<'_> {
                 let proposed = Box::pin(run.through_git(&request)).await;
                 Box::pin(self.ended(machine, gated, proposed, true, io)).await
             }
-            WritePlan::Override { then, .. } => {
+            WritePlan::Override { then } => {
                 run.check_permissions().await?;
                 if run.warn_of_imminent_revert(io) || !confirmed {
                     self.confirm(
@@ -157,7 +157,7 @@ impl Remove<'_> {
         let mut run = Run::begin(&gated).await?;
         run.identify().await;
         let ended = match run.plan().await {
-            WritePlan::Override { then, .. } => {
+            WritePlan::Override { then } => {
                 let mut interrupt = std::pin::pin!(interrupt::pressed());
                 // The deletion has already been requested, so there is nothing to write.
                 let nothing = std::future::ready(Ok(()));

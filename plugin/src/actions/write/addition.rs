@@ -116,7 +116,8 @@ impl<'a, T: NewObject> Addition<'a, T> {
                     ..Added::live("not created yet: the change must be synced from Git")
                 })
             }
-            WritePlan::Override { review, then, .. } => {
+            WritePlan::Override { then } => {
+                let review = access::override_of(session, Action::Upgrade.resource(), name);
                 access::require(session, &review, &[review.verb]).await?;
                 let mut added = self.create(names::OVERRIDE_FIELD_MANAGER, io).await?;
                 added.overridden = true;

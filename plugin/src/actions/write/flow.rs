@@ -219,7 +219,7 @@ impl<'a> Run<'a> {
             WritePlan::Direct => self.direct().await,
             WritePlan::PullRequest(request) => Box::pin(self.through_git(&request)).await,
             WritePlan::Refused { message, .. } => Err(self.refused(message)),
-            WritePlan::Override { then, .. } => {
+            WritePlan::Override { then } => {
                 Box::pin(self.over(&then, interrupt, self.write())).await
             }
         }
