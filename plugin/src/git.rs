@@ -12,7 +12,6 @@ mod error;
 mod files;
 pub mod local;
 mod locate;
-pub mod location;
 mod past;
 mod patch;
 pub mod patch_file;

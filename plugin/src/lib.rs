@@ -37,7 +37,7 @@ pub mod internal {
     pub use crate::client::session::Session;
     pub use crate::client::{kubeconfig, percent};
     pub use crate::commands::doctor::checks::shipped;
-    pub use crate::git::location::Source;
+    pub use crate::git::source::{Origin, Source};
     pub use crate::plan::write;
     pub use crate::ui::error::Error;
     pub use crate::ui::io::{Env, Io, Size};

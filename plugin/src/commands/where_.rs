@@ -11,7 +11,7 @@ use crate::args::{complete, examples};
 use crate::client::kinds::{self, Object};
 use crate::client::session::Session;
 use crate::git;
-use crate::git::location::Source;
+use crate::git::source::for_plan;
 use crate::plan::write::{Edit, PullRequest};
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
@@ -106,31 +106,22 @@ async fn find(session: &Session, object: &Object) -> Result<Whereabouts, Error> 
         ))
         .note(next.to_owned())
     };
-    let (repository, branch, path, declared) = match (&gathered.source, gathered.gitops()) {
-        (
-            Some(Source::Documents {
-                repository,
-                branch,
-                path,
-            }),
-            _,
-        ) => (repository.clone(), branch.clone(), path.clone(), false),
-        (Some(Source::Unsuitable(why)), _) => {
-            return Err(no(why.clone(), SEARCH_MANUALLY));
+    let declared = gathered.gitops().map(|gitops| gitops.repository.as_str());
+    let source = gathered.origin.as_ref().map(|all| for_plan(all, declared));
+    let source = source.transpose().map_err(|why| no(why, SEARCH_MANUALLY))?;
+    let (repository, branch, path) = match (source, gathered.gitops(), &gathered.unreadable) {
+        (Some(source), ..) => (&source.repository, &source.branch, source.path.clone()),
+        (None, Some(gitops), _) => {
+            let path = gitops.path.clone().unwrap_or_default();
+            (&gitops.repository, &gitops.branch, path)
         }
-        (_, Some(gitops)) => (
-            gitops.repository.clone(),
-            gitops.branch.clone(),
-            gitops.path.clone().unwrap_or_default(),
-            true,
-        ),
-        (Some(Source::Unreadable(why)), None) => {
+        (None, None, Some(why)) => {
             return Err(no(
                 format!("the source settings are unavailable: {why}"),
                 "Set spec.gitops on the TalosCluster, or ask an administrator for the ClusterRole ichor-gitops-reader.",
             ));
         }
-        (None, None) => {
+        (None, None, None) => {
             return Err(no(
                 "the GitOps source is unknown".to_owned(),
                 SEARCH_MANUALLY,
@@ -138,10 +129,10 @@ async fn find(session: &Session, object: &Object) -> Result<Whereabouts, Error> 
         }
     };
     let request = PullRequest {
-        repository,
-        branch,
+        repository: repository.clone(),
+        branch: branch.clone(),
         path,
-        declared,
+        declared: source.is_none(),
         edit: Edit::SetFields,
         why: String::new(),
     };

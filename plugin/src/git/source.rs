@@ -8,7 +8,6 @@ use ichor_text::printable;
 use serde_json::{Map, Value, json};
 
 use super::items;
-use super::location::Source as Plan;
 
 pub use super::variables::{Variables, variable_sources};
 
@@ -79,23 +78,13 @@ impl Default for Files {
 pub type Origin = Result<Vec<Source>, String>;
 
 /// The source for the write plan: the last one in the `declared` repository, or else the last one.
-pub fn for_plan(origin: &Origin, declared: Option<&str>) -> Plan {
+/// The error describes a source that a pull request cannot change.
+pub fn for_plan<'o>(origin: &'o Origin, declared: Option<&str>) -> Result<&'o Source, String> {
     let is_declared =
         |source: &&Source| declared.is_some_and(|url| same_repository(&source.repository, url));
-    match origin
-        .as_ref()
-        .map(|all| all.iter().rfind(is_declared).or(all.last()))
-    {
-        Ok(Some(source)) => Plan::Documents {
-            repository: source.repository.clone(),
-            branch: source.branch.clone(),
-            path: source.path.clone(),
-        },
-        Ok(None) => {
-            Plan::Unsuitable("the Application has no source that renders manifests".to_owned())
-        }
-        Err(why) => Plan::Unsuitable(printable(why).into_owned()),
-    }
+    let all = origin.as_ref().map_err(|why| printable(why).into_owned())?;
+    let found = all.iter().rfind(is_declared).or(all.last());
+    found.ok_or_else(|| "the Application has no source that renders manifests".to_owned())
 }
 
 /// The sources in one repository and branch. The others are recorded as unrendered.

@@ -10,7 +10,7 @@ use ichor_api::cluster::{Approval, GitOpsSpec};
 use ichor_gitops::repository::{same_repository, shown};
 use ichor_gitops::tracking::{CannotTell, Tracking, TrackingDecision};
 
-use crate::git::location::Source;
+use crate::git::source::{self, Origin};
 
 /// A write that may have to go through Git.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -122,8 +122,9 @@ pub struct Snapshot<'a> {
     pub name: &'a str,
     /// Which GitOps manager, if any, manages the object.
     pub tracking: &'a TrackingDecision,
-    /// The manager's source. Ignored for unmanaged objects.
-    pub source: Option<&'a Source>,
+    /// The manager's sources. If they could not be read, `spec.gitops` is used instead. Ignored for
+    /// unmanaged objects.
+    pub origin: Option<&'a Origin>,
     /// The policy of the object's TalosCluster.
     pub policy: Policy<'a>,
     /// The state of the allow-delete annotation, for machine deletions.
@@ -298,17 +299,19 @@ fn tracked<'a>(snapshot: &Snapshot<'a>, tracking: &Tracking) -> Gate<'a> {
     let closed = |reason, why| Gate::Closed { reason, why };
     let gitops = match snapshot.policy {
         Policy::CannotTell(why) => return Gate::CannotTell(why),
-        Policy::Known { gitops, .. } => declared(gitops),
+        Policy::Known { gitops, .. } => gitops,
         Policy::NoCluster => None,
     };
-    // Report an unsuitable source first, because declaring a repository would not fix it.
-    if let Some(Source::Unsuitable(what)) = snapshot.source {
-        return closed(
-            Reason::Unsuitable,
-            message::unsuitable(snapshot, tracking, what),
-        );
-    }
-    let Some(gitops) = gitops else {
+    let repository = gitops.map(|gitops| gitops.repository.as_str());
+    let source = match snapshot.origin.map(|all| source::for_plan(all, repository)) {
+        // Report an unsuitable source first, because declaring a repository would not fix it.
+        Some(Err(what)) => {
+            let why = message::unsuitable(snapshot, tracking, &what);
+            return closed(Reason::Unsuitable, why);
+        }
+        source => source.and_then(Result::ok),
+    };
+    let Some(gitops) = declared(gitops) else {
         return closed(
             Reason::NoRepository,
             message::no_repository(snapshot, tracking),
@@ -316,29 +319,23 @@ fn tracked<'a>(snapshot: &Snapshot<'a>, tracking: &Tracking) -> Gate<'a> {
     };
     let edit = edit(snapshot);
     let why = message::tracked(snapshot, tracking, edit);
-    match snapshot.source {
-        Some(Source::Documents {
-            repository,
-            branch,
-            path,
-        }) => {
-            if !same_repository(repository, &gitops.repository) {
-                return closed(
-                    Reason::OtherRepository,
-                    message::other_repository(snapshot, tracking, repository, &gitops.repository),
-                );
-            }
-            Gate::Review(PullRequest {
-                repository: shown(repository),
-                branch: branch.clone(),
-                path: path.clone(),
-                declared: false,
-                edit,
-                why,
-            })
-        }
-        _ => Gate::Review(from_declared(gitops, edit, why)),
+    let Some(source) = source else {
+        return Gate::Review(from_declared(gitops, edit, why));
+    };
+    if !same_repository(&source.repository, &gitops.repository) {
+        return closed(
+            Reason::OtherRepository,
+            message::other_repository(snapshot, tracking, &source.repository, &gitops.repository),
+        );
     }
+    Gate::Review(PullRequest {
+        repository: shown(&source.repository),
+        branch: source.branch.clone(),
+        path: source.path.clone(),
+        declared: false,
+        edit,
+        why,
+    })
 }
 
 /// Returns `gitops` if it declares a non-empty repository.

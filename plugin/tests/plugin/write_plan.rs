@@ -6,11 +6,11 @@ use ichor_api::cluster::{Approval, GitOpsSpec};
 use ichor_gitops::tracking::{
     ArgoCdMark, ArgoCdOwner, CannotTell, FluxKind, FluxMark, FluxOwner, Tracking, TrackingDecision,
 };
-use kubectl_ichor::internal::Source;
 use kubectl_ichor::internal::write::{
     Action, AfterWrite, AllowDelete, Edit, Policy, PullRequest, Reason, Snapshot, WritePlan,
     plan_write,
 };
+use kubectl_ichor::internal::{Origin, Source};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Tracked {
@@ -43,7 +43,6 @@ enum From {
     Folder,
     Tag,
     Unreadable,
-    NotAsked,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +90,7 @@ fn every_row() -> Vec<Row> {
                     Declared::SameWithoutPath,
                     Declared::Other,
                 ] {
-                    for from in [From::Folder, From::Tag, From::Unreadable, From::NotAsked] {
+                    for from in [From::Folder, From::Tag, From::Unreadable] {
                         for live in [false, true] {
                             for in_git in [None, Some(false), Some(true)] {
                                 for flag in [false, true] {
@@ -162,29 +161,29 @@ fn decision(tracked: Tracked) -> TrackingDecision {
     })
 }
 
-fn source(from: From) -> Option<Source> {
+fn origin(from: From) -> Option<Origin> {
     match from {
-        From::Folder => Some(Source::Documents {
+        From::Folder => Some(Ok(vec![Source {
             repository: MANAGERS.into(),
             branch: Some("main".into()),
             path: FOLDER.into(),
-        }),
-        From::Tag => Some(Source::Unsuitable("its source is the tag v1.2".into())),
-        From::Unreadable => Some(Source::Unreadable("no (403 Forbidden)".into())),
-        From::NotAsked => None,
+            ..Source::default()
+        }])),
+        From::Tag => Some(Err("its source is the tag v1.2".into())),
+        From::Unreadable => None,
     }
 }
 
 fn plan(row: Row) -> WritePlan {
     let gitops = gitops(row.declared);
     let unread = doubt("TalosCluster default/demo");
-    let (tracking, source) = (decision(row.tracked), source(row.from));
+    let (tracking, origin) = (decision(row.tracked), origin(row.from));
     plan_write(&Snapshot {
         action: row.action,
         namespace: "default",
         name: "m1",
         tracking: &tracking,
-        source: source.as_ref(),
+        origin: origin.as_ref(),
         policy: match row.cluster {
             Cluster::Relaxed | Cluster::Strict => Policy::Known {
                 approval: if row.cluster == Cluster::Strict {
@@ -293,12 +292,12 @@ nobody  approve               strict                 same|other                 
 nobody  approve               strict                 no-path                     -                            -> request: declared root             ; write, request: declared root
 argo|flux -                   doubt                  -                           -                            -> refused: cannot tell               ; write, patch
 argo|flux -                   relaxed|strict|missing -                           tag                          -> refused: unsuitable                ; write, patch
-argo|flux -                   missing                -                           folder|unreadable|not-asked  -> refused: no repository             ; write, patch
-argo|flux -                   relaxed|strict         nothing|empty               folder|unreadable|not-asked  -> refused: no repository             ; write, patch
+argo|flux -                   missing                -                           folder|unreadable            -> refused: no repository             ; write, patch
+argo|flux -                   relaxed|strict         nothing|empty               folder|unreadable            -> refused: no repository             ; write, patch
 argo|flux -                   relaxed|strict         other                       folder                       -> refused: other repository          ; write, patch
 argo|flux -                   relaxed|strict         same|no-path                folder                       -> request: its folder                ; write, request: its folder
-argo|flux -                   relaxed|strict         same|other                  unreadable|not-asked         -> request: declared folder           ; write, request: declared folder
-argo|flux -                   relaxed|strict         no-path                     unreadable|not-asked         -> request: declared root             ; write, request: declared root
+argo|flux -                   relaxed|strict         same|other                  unreadable                   -> request: declared folder           ; write, request: declared folder
+argo|flux -                   relaxed|strict         no-path                     unreadable                   -> request: declared root             ; write, request: declared root
 ";
 
 /// The pull request's edit, by action, manager, live allow-delete and allow-delete in Git.
@@ -346,7 +345,6 @@ fn words(row: Row) -> ([&'static str; 5], [&'static str; 4]) {
         From::Folder => "folder",
         From::Tag => "tag",
         From::Unreadable => "unreadable",
-        From::NotAsked => "not-asked",
     };
     let live = if row.consent.live { "yes" } else { "no" };
     let in_git = match row.consent.in_git {
@@ -393,7 +391,7 @@ fn look_up<'t>(
 #[test]
 fn every_combination_matches_one_line_of_the_table() {
     let rows = every_row();
-    assert_eq!(rows.len(), 9 * 4 * 4 * 5 * 4 * 6 * 2);
+    assert_eq!(rows.len(), 9 * 4 * 4 * 5 * 3 * 6 * 2);
     let (mut lines, mut edits) = (BTreeSet::new(), BTreeSet::new());
     for row in rows {
         let (of_table, of_edits) = words(row);
@@ -594,20 +592,19 @@ fn plans_omit_credentials_from_repository_urls() {
         provider: None,
         credentials_secret_ref: None,
     };
-    let documents = Source::Documents {
+    let documents: Origin = Ok(vec![Source {
         repository: "https://token-s3cret@git.example.com/ops/fleet".into(),
-        branch: None,
-        path: String::new(),
-    };
+        ..Source::default()
+    }]);
     let tracking = decision(Tracked::Argo);
-    for source in [None, Some(&documents)] {
+    for origin in [None, Some(&documents)] {
         for flag in [false, true] {
             let plan = plan_write(&Snapshot {
                 action: Action::Approve,
                 namespace: "default",
                 name: "m1",
                 tracking: &tracking,
-                source,
+                origin,
                 policy: Policy::Known {
                     approval: Approval::Relaxed,
                     gitops: Some(&spec),

@@ -15,7 +15,6 @@ use crate::client::kinds::Object;
 use crate::client::resources;
 use crate::client::session::Session;
 use crate::client::tracking::ARGOCD_VARIABLE;
-use crate::git::location::Source;
 use crate::git::source::{self, Origin};
 use crate::plan::write::{Action, AllowDelete, Policy, Snapshot};
 use crate::ui::error::Error;
@@ -38,8 +37,8 @@ pub struct Gathered {
     pub owner: Owner,
     /// The manager's sources, if they could be read.
     pub origin: Option<Origin>,
-    /// The source in the form that the write plan uses.
-    pub source: Option<Source>,
+    /// Why the manager's sources could not be read.
+    pub unreadable: Option<String>,
     cluster: Cluster,
 }
 
@@ -82,10 +81,7 @@ impl Gathered {
             let owner = forecast::look_up(&reader, &tracking, argocd).await;
             (tracking, owner)
         });
-        let found = cluster.as_ref().ok().and_then(Option::as_deref);
-        let gitops = found.and_then(|found| found.spec.gitops.as_ref());
-        let declared = gitops.map(|gitops| gitops.repository.as_str());
-        let (origin, source) = origin(session, &owner, declared).await;
+        let (origin, unreadable) = origin(session, &owner).await;
         Ok(Self {
             namespace,
             name: name.to_owned(),
@@ -94,7 +90,7 @@ impl Gathered {
             tracking,
             owner,
             origin,
-            source,
+            unreadable,
             cluster,
         })
     }
@@ -127,7 +123,7 @@ impl Gathered {
             namespace: &self.namespace,
             name: &self.name,
             tracking: &self.tracking,
-            source: self.source.as_ref(),
+            origin: self.origin.as_ref(),
             policy: match &self.cluster {
                 Ok(Some(cluster)) => Policy::Known {
                     approval: cluster.spec.approval,
@@ -169,13 +165,9 @@ async fn cluster(session: &Session, object: &Value) -> Cluster {
         .map_err(|error| cannot_tell(format!("TalosCluster {namespace}/{name}"), &error))
 }
 
-/// Reads the owner's sources. Of several, the plan gets the one in the `declared` repository.
-async fn origin(
-    session: &Session,
-    owner: &Owner,
-    declared: Option<&str>,
-) -> (Option<Origin>, Option<Source>) {
-    let unreadable = |why: String| (None, Some(Source::Unreadable(why)));
+/// Reads the owner's sources, or returns why they are unreadable.
+async fn origin(session: &Session, owner: &Owner) -> (Option<Origin>, Option<String>) {
+    let unreadable = |why: String| (None, Some(why));
     let answer = match owner {
         Owner::Nobody | Owner::CannotTell(_) => return (None, None),
         Owner::ArgoCd { application, .. } => application,
@@ -205,8 +197,7 @@ async fn origin(
             Err(why) => return unreadable(why.to_string()),
         },
     };
-    let plan = source::for_plan(&origin, declared);
-    (Some(origin), Some(plan))
+    (Some(origin), None)
 }
 
 /// Reads a Kustomization's GitRepository. Returns `None` if it is absent or the source is not Git.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::git::location;
 
 const ROOT: &str = "apps/kustomization.yaml";
 const MANIFEST: &str = "apps/m.yaml";
@@ -157,9 +156,7 @@ async fn a_multi_source_application_uses_the_declared_repository() {
         let origin =
             source::argocd(&json!({"spec": {"sources": [{"repoURL": url, "path": "apps"}, last]}}));
         let plan = source::for_plan(&origin, Some(&url));
-        assert!(
-            matches!(plan, location::Source::Documents { repository, .. } if repository == url)
-        );
+        assert_eq!(plan.unwrap().repository, url);
         case.sources = source::select(&origin.unwrap(), &url, None);
         assert!(case.approves_in(MANIFEST).await[0].contains(part));
         case.cannot_tell("m9", part).await;
