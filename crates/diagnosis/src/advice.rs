@@ -214,7 +214,7 @@ impl std::fmt::Display for Advice {
 }
 
 /// The cluster that advice is given for. Each submodule adds one topic.
-struct Advisor<'a> {
+pub struct Advisor<'a> {
     group: &'a Group<'a>,
     reader: Reader<'a>,
     here: String,
@@ -222,7 +222,8 @@ struct Advisor<'a> {
 }
 
 impl<'a> Advisor<'a> {
-    fn new(group: &'a Group<'a>, reader: Reader<'a>) -> Self {
+    /// Advises `reader` about `group`.
+    pub fn new(group: &'a Group<'a>, reader: Reader<'a>) -> Self {
         Self {
             group,
             reader,
@@ -406,32 +407,4 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
         Subject::NotWiped(entry) => advisor.not_wiped(entry),
         Subject::Abandoned(entry) => advisor.abandoned(entry),
     }
-}
-
-/// The next step for a removal in progress.
-pub fn removal<'r>(
-    machine: &TalosMachine,
-    group: &Group<'_>,
-    reader: impl Into<Reader<'r>>,
-) -> Advice {
-    Advisor::new(group, reader.into()).removal(machine)
-}
-
-/// The next step if `reason` blocks, or would block, an operation on `machine`.
-pub fn blocked<'r>(
-    reason: BlockedReason,
-    machine: &TalosMachine,
-    group: &Group<'_>,
-    reader: impl Into<Reader<'r>>,
-) -> Advice {
-    Advisor::new(group, reader.into()).blocked(reason, machine)
-}
-
-/// How to approve `machine`.
-pub fn approve<'r>(
-    machine: &TalosMachine,
-    group: &Group<'_>,
-    reader: impl Into<Reader<'r>>,
-) -> Advice {
-    Advisor::new(group, reader.into()).approve(machine)
 }

@@ -8,7 +8,7 @@ use ichor_api::machine::DrainPodStatus;
 use ichor_api::operation::NodeAction;
 use ichor_api::reason::Reason;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation, names};
-use ichor_diagnosis::advice::{self, Advice};
+use ichor_diagnosis::advice::{self, Advice, Advisor};
 use ichor_diagnosis::{Group, findings};
 use ichor_fleet::requests;
 use ichor_k8s::kubevirt;
@@ -366,8 +366,8 @@ fn next(plan: &Plan, machine: &TalosMachine, group: &Group<'_>, format: &Format)
         .reason()
         .filter(|reason| *reason != BlockedReason::ClusterLockHeld)
     {
-        Some(reason) => advice::blocked(reason, machine, group, format),
-        None if machine.is_being_deleted() => advice::removal(machine, group, format),
+        Some(reason) => Advisor::new(group, format.into()).blocked(reason, machine),
+        None if machine.is_being_deleted() => Advisor::new(group, format.into()).removal(machine),
         None if group.agents_silence(format.clock).is_some() => Advice::run(
             "Check whether the agent is running:",
             Command::new("kubectl ichor doctor"),

@@ -5,7 +5,7 @@ use ichor_api::conditions::{READY, REMOVAL};
 use ichor_api::machine::{Intent, RemovalStatus};
 use ichor_api::upgrade::Component;
 use ichor_api::{Condition, ConditionStatus, TalosMachine};
-use ichor_diagnosis::advice::{self, Advice};
+use ichor_diagnosis::advice::{self, Advice, Advisor};
 use ichor_diagnosis::age::{Clock, human, point, seconds_between};
 use ichor_diagnosis::operation::of_an_operation;
 use ichor_diagnosis::progress::running_version;
@@ -35,7 +35,7 @@ fn next_step(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Opti
         ));
     }
     if machine.is_being_deleted() {
-        return Some(advice::removal(machine, group, format));
+        return Some(Advisor::new(group, format.into()).removal(machine));
     }
     let trouble = findings::awaiting_power_on(machine, group)
         .or_else(|| findings::unready(machine))

@@ -11,7 +11,7 @@ use ichor_api::conditions::{
 use ichor_api::operation::NodeAction;
 use ichor_api::upgrade::Component;
 use ichor_api::{ConditionStatus, MachineRole, TalosCluster, TalosMachine, TalosOperation};
-use ichor_diagnosis::advice::{self, Advice};
+use ichor_diagnosis::advice::{self, Advice, Advisor};
 use ichor_diagnosis::age::{Clock, seconds_between};
 use ichor_diagnosis::objects::member_of;
 use ichor_diagnosis::operation::{action, is_between_machines, running_operation, single_machine};
@@ -576,7 +576,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
             let machine = roles
                 .iter()
                 .find_map(|role| advice::pending(*role, group))?;
-            Some(advice::approve(machine, group, format).lines())
+            Some(Advisor::new(group, format.into()).approve(machine).lines())
         };
         if let Some(told) = groups.iter().find_map(waits) {
             lines.push(String::new());

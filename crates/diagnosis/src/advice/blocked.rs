@@ -10,7 +10,8 @@ use crate::objects::name_of;
 use crate::reachability::{self, is_cut_off};
 
 impl Advisor<'_> {
-    pub(super) fn removal(&self, machine: &TalosMachine) -> Advice {
+    /// The next step for a removal in progress.
+    pub fn removal(&self, machine: &TalosMachine) -> Advice {
         let name = name_of(&machine.metadata);
         if machine.kept_by_others().is_some() {
             let patch = json!({"metadata": {"finalizers": null}});
@@ -36,7 +37,8 @@ impl Advisor<'_> {
         }
     }
 
-    pub(super) fn blocked(&self, reason: Reason, machine: &TalosMachine) -> Advice {
+    /// The next step if `reason` blocks, or would block, an operation on `machine`.
+    pub fn blocked(&self, reason: Reason, machine: &TalosMachine) -> Advice {
         let name = name_of(&machine.metadata);
         let resume = ichor("remove", name).words("--queue");
         let cancel = ichor("cancel", name);

@@ -21,7 +21,8 @@ pub fn pending<'a>(role: MachineRole, group: &Group<'a>) -> Option<&'a TalosMach
 }
 
 impl Advisor<'_> {
-    pub(super) fn approve(&self, machine: &TalosMachine) -> Advice {
+    /// How to approve `machine`.
+    pub fn approve(&self, machine: &TalosMachine) -> Advice {
         let (name, group) = (name_of(&machine.metadata), self.group);
         if awaiting_power_on(machine, group).is_some() {
             return self.power_on(machine);

@@ -2,14 +2,14 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::BlockedReason;
-use ichor_diagnosis::advice::{Advice, blocked};
+use ichor_diagnosis::advice::{Advice, Advisor};
 use ichor_diagnosis::group;
 
 use crate::testing::{ago, cluster, control_plane, deleted, format, removal_condition, worker};
 
 fn said(reason: BlockedReason, machine: &TalosMachine) -> Advice {
     let groups = group(None, [machine], None);
-    blocked(reason, machine, &groups[0], &format())
+    Advisor::new(&groups[0], (&format()).into()).blocked(reason, machine)
 }
 
 #[test]
@@ -29,12 +29,8 @@ fn surplus_control_plane_suggests_a_removal() {
     let mut machines = names.map(control_plane);
     let told = |machines: &[TalosMachine]| {
         let groups = group([&cluster], machines.iter().chain([&worker]), None);
-        blocked(
-            BlockedReason::ClusterTransitioning,
-            &worker,
-            &groups[0],
-            &format(),
-        )
+        Advisor::new(&groups[0], (&format()).into())
+            .blocked(BlockedReason::ClusterTransitioning, &worker)
     };
     let command = "kubectl ichor remove MACHINE".to_owned();
     assert_eq!(told(&machines).command, Some(command));
