@@ -31,13 +31,13 @@ use crate::ui::error::{Error, exit};
 use crate::ui::format::{Format, Output};
 use crate::ui::interrupt::{self, Listening};
 use crate::ui::io::Io;
-use crate::ui::output::{self, Unserializable};
+use crate::ui::output;
 
 /// What to show after a change. The default shows nothing new.
 #[derive(Debug, Default)]
 pub struct Frame {
     lines: Option<Vec<String>>,
-    document: Option<(Output, Result<String, Unserializable>)>,
+    document: Option<(Output, Result<String, Error>)>,
     topic: Option<Topic>,
     code: Option<u8>,
 }

@@ -100,15 +100,6 @@ pub struct Session {
     journal: Arc<Mutex<Journal>>,
 }
 
-impl std::fmt::Debug for Session {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Session")
-            .field("namespace", &self.namespace)
-            .field("limit", &self.limit)
-            .finish_non_exhaustive()
-    }
-}
-
 /// A page of a list. Items are decoded once, directly from the response.
 #[derive(Deserialize)]
 #[serde(bound = "T: DeserializeOwned")]

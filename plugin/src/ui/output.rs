@@ -24,15 +24,10 @@ pub const CHANGES: [Output; 3] = [Output::Json, Output::Yaml, Output::Name];
 /// Every format.
 pub const ALL: [Output; 4] = [Output::Json, Output::Yaml, Output::Name, Output::Wide];
 
-/// A result could not be serialized.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("failed to serialize the output: {0}")]
-pub struct Unserializable(String);
-
-impl From<Unserializable> for Error {
-    fn from(error: Unserializable) -> Self {
-        Self::failed(error.to_string()).note("This is a bug in the plugin. Please report it.")
-    }
+/// The error for a result that could not be serialized.
+fn unserializable(cause: impl std::fmt::Display) -> Error {
+    Error::failed(format!("failed to serialize the output: {cause}"))
+        .note("This is a bug in the plugin. Please report it.")
 }
 
 /// Prints `value` as one JSON or YAML document.
@@ -73,16 +68,16 @@ pub fn blocked(io: &mut Io<'_>, error: &Error) {
 }
 
 /// Serializes `value` without loss, and without characters that a terminal would act on.
-pub(crate) fn serialize(output: Output, value: &impl Serialize) -> Result<String, Unserializable> {
+pub(crate) fn serialize(output: Output, value: &impl Serialize) -> Result<String, Error> {
     let needs_escape = |c: char| is_unprintable(c) && !matches!(c, '\n' | '\t');
     if output == Output::Yaml {
-        let yaml = serde_saphyr::to_string(value).map_err(|e| Unserializable(e.to_string()))?;
+        let yaml = serde_saphyr::to_string(value).map_err(unserializable)?;
         if !yaml.contains(needs_escape) {
             return Ok(yaml);
         }
         // Only double-quoted scalars have escapes. JSON is YAML that uses no other kind.
     }
-    let json = serde_json::to_string_pretty(value).map_err(|e| Unserializable(e.to_string()))?;
+    let json = serde_json::to_string_pretty(value).map_err(unserializable)?;
     let mut text = String::with_capacity(json.len());
     for character in json.chars() {
         if needs_escape(character) {

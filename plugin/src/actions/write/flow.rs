@@ -32,7 +32,7 @@ use crate::watch::wait::Attempts;
 pub type Interrupt<'i> = Pin<&'i mut dyn Future<Output = ()>>;
 
 /// A change to one object, which Git may manage.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct GatedWrite<'a> {
     pub session: &'a Session,
     pub call: Call<'a>,
