@@ -23,8 +23,7 @@ use crate::client::target::find;
 use crate::client::tracking::{self, is_in_git};
 use crate::ui::error::{Error, ichor};
 
-/// The name of the checks of the machine that joins.
-
+/// A step of a replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Step {
     Join,
