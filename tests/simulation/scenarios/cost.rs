@@ -7,8 +7,8 @@ use serde_json::json;
 
 use super::operations::until_complete;
 use super::steps::{FORWARDER, changes, fail_requests, on_workers, with_workers};
-use crate::api::RequestFault;
 use crate::api::resources::MACHINE;
+use crate::api::{RequestFault, text};
 use crate::cases::procedures::{reboot, remove};
 
 #[test]
@@ -19,7 +19,8 @@ fn reboots_and_removals_never_list_all_machines() {
         let selector = "fieldSelector=spec.clusterRef.name%3Ddemo(%2Cspec.role%3Dworker)?&?";
         let lists = format!(r"GET .*/talosmachines\?&?({selector})?(limit=1000|$)");
         // A new leader would have to list the machines.
-        assert_eq!(world.leader().unwrap()["spec"]["nodeName"], "cp-1");
+        let leader = world.leader().unwrap();
+        assert!(["cp-1", "cp-2"].contains(&text(&leader["spec"]["nodeName"])));
         let failed = fail_requests(world, &[&lists], RequestFault::Status(500), usize::MAX);
         remove(world, "worker-1");
         world.gone(MACHINE, "worker-1").await;

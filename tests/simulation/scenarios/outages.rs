@@ -37,6 +37,8 @@ async fn survives(world: &World, arguments: &str, result: &str) {
             return None;
         }
         if *is_catching_up.borrow() {
+            // Concurrent requests share one outage. One for each would add up to minutes.
+            seen.insert((writes.len(), uri.path().to_owned()));
             return Some(RequestFault::Status(503));
         }
         if method == "GET" && !writes.is_empty() {
@@ -64,6 +66,7 @@ async fn survives(world: &World, arguments: &str, result: &str) {
             outage(world).await;
             // Without a gap, the outages would add up to a stale status, which stops a command.
             catching_up.send_replace(true);
+            clock::seconds(2).await;
             world.within(1, || has_recent_status(world)).await;
             catching_up.send_replace(false);
         }

@@ -109,10 +109,11 @@ fn damage_after_the_boot_stays_on_the_canary() {
         create(world, "worker", "harmful");
         until(world, "future", "RebootPending").await;
         clock::minutes(10).await;
-        world.types("kubectl ichor reboot --pending").await;
         let canary = having(world, "harmful");
-        world.reach("call-Reboot", canary[0]).await;
-        world.faults().network_fails_with = Some("harmful");
+        tokio::join!(world.types("kubectl ichor reboot --pending"), async {
+            world.reach("call-Reboot", canary[0]).await;
+            world.faults().network_fails_with = Some("harmful");
+        });
         clock::minutes(40).await;
         stays(world, "one machine has the value", || {
             having(world, "harmful") == canary
