@@ -70,8 +70,8 @@ pub(super) fn before_trial(
     old: &ConfigurationEntry,
 ) -> Result<Option<(String, String)>, KeyError> {
     let slot = planner.store.slot(entry, Some(old));
-    let own = Ownership::resolve(slot, Some(old), planner.wanted.get(entry))?;
-    let previous = slot.previous(&own.original, &own.actual, None, &old.patch)?;
+    let ownership = Ownership::resolve(slot, Some(old), planner.wanted.get(entry))?;
+    let previous = slot.previous(&ownership.original, &ownership.actual, None, &old.patch)?;
     Ok(previous.value.map(|value| (value, previous.patch)))
 }
 
@@ -176,7 +176,7 @@ fn patched(planner: &Planner<'_>, entry: &Entry, values: &Wanted) -> Content {
     let old = planner.recorded.get(entry).copied();
     let slot = planner.store.slot(entry, old);
     Ownership::resolve(slot, old, values.get(entry))
-        .map_or_else(|_| slot.actual(), |own| own.target)
+        .map_or_else(|_| slot.actual(), |ownership| ownership.target)
 }
 
 fn items(list: &Content) -> impl Iterator<Item = &Value> {

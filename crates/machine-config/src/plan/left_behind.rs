@@ -55,11 +55,11 @@ pub(super) fn item(
     })
 }
 
-/// The items for the values that `own` releases.
-pub(super) fn released(own: &Ownership<'_>, value: Option<&str>) -> Vec<LeftBehind> {
-    let layers = own.released.iter();
+/// The items for the values that `ownership` releases.
+pub(super) fn released(ownership: &Ownership<'_>, value: Option<&str>) -> Vec<LeftBehind> {
+    let layers = ownership.released.iter();
     layers
-        .filter_map(|layer| item(own.slot, layer, &own.original, value))
+        .filter_map(|layer| item(ownership.slot, layer, &ownership.original, value))
         .collect()
 }
 

@@ -126,7 +126,7 @@ impl<'p> Planner<'p> {
         if is_original_lost && wanted.is_none() {
             return Err(Held::Lost);
         }
-        let mut own = Ownership::resolve(slot, old, wanted)?;
+        let mut ownership = Ownership::resolve(slot, old, wanted)?;
         let mut new = match wanted {
             Some((value, patch)) => applied(entry, value, patch),
             None => applied(entry, old.map_or("", |old| &old.value), ""),
@@ -136,17 +136,19 @@ impl<'p> Planner<'p> {
             && old.is_some_and(|old| unknown::is_unproven(self.store.context.machine, old));
         let mut step = Step {
             is_missing: old.is_some_and(|old| old.is_open() || old.state == TakenBack)
-                && !own.has_arrived,
-            released: left_behind::released(&own, wanted.map(|(value, _)| value.as_str())),
-            node: node::changes(self, &own, old),
+                && !ownership.has_arrived,
+            released: left_behind::released(&ownership, wanted.map(|(value, _)| value.as_str())),
+            node: node::changes(self, &ownership, old),
             ..Step::default()
         };
         // An unmount is never staged, because the volume could be in use at the next boot.
-        let unmounts = own.target.value.is_none() && volume_id(&entry.map, &entry.key).is_some();
+        let unmounts =
+            ownership.target.value.is_none() && volume_id(&entry.map, &entry.key).is_some();
         let mut previous = old.and_then(|old| old.previous.clone().filter(|_| !unmounts));
         let is_revert = previous.as_ref().is_some_and(|previous| {
-            own.merged(previous.value.as_deref())
-                .is_ok_and(|running| running == own.target)
+            ownership
+                .merged(previous.value.as_deref())
+                .is_ok_and(|running| running == ownership.target)
         });
         if let Some(previous) = previous.as_mut().filter(|_| is_revert) {
             (previous.value, previous.patch) =
@@ -158,29 +160,29 @@ impl<'p> Planner<'p> {
             .as_ref()
             .is_some_and(|previous| previous.superseded || !is_revert);
         let was = old.map(|old| old.state);
-        let mut replaced = own.replaced.clone();
+        let mut replaced = ownership.replaced.clone();
 
-        new.state = if own.is_reached() {
-            let has_booted = old.is_some_and(boot::is_verifying) && own.has_arrived;
+        new.state = if ownership.is_reached() {
+            let has_booted = old.is_some_and(boot::is_verifying) && ownership.has_arrived;
             // If a patch was changed to the value that somebody else set, that value is restored later.
             if was == Some(Conflict)
                 && !entry.is_merged()
                 && old.is_some_and(|old| old.value != new.value)
             {
-                own.original = own.actual.clone();
+                ownership.original = ownership.actual.clone();
             }
-            new.preexisting = old.is_none_or(|old| old.preexisting || !own.is_known);
+            new.preexisting = old.is_none_or(|old| old.preexisting || !ownership.is_known);
             match (at_boot && !has_booted, wanted) {
                 (true, Some(_)) => Staged,
                 (true, None) => TakenBack,
                 (false, Some(_)) => Applied,
                 (false, None) => return Ok(step),
             }
-        } else if !own.is_known {
+        } else if !ownership.is_known {
             if wanted.is_none() {
                 return Ok(step);
             }
-            new.found = slot.close(&own.actual)?;
+            new.found = slot.close(&ownership.actual)?;
             Conflict
         } else if was == Some(Failed) && !self.retries {
             if self.awaits_file(entry) {
@@ -188,16 +190,16 @@ impl<'p> Planner<'p> {
             }
             Failed
         } else {
-            let paths = slot.differing(&own.actual, &own.target);
+            let paths = slot.differing(&ownership.actual, &ownership.target);
             // Returning to the last working value needs no consent.
-            step.is_return = is_revert || own.replaced.first() == Some(&own.target);
+            step.is_return = is_revert || ownership.replaced.first() == Some(&ownership.target);
             if !step.is_return {
-                holds::check(self, &own, &paths)?;
+                holds::check(self, &ownership, &paths)?;
             }
             if mtu::is_part(&entry.map) {
-                step.original = own.original.get().cloned();
+                step.original = ownership.original.get().cloned();
             }
-            let (actual, target) = (own.actual.get(), own.target.get());
+            let (actual, target) = (ownership.actual.get(), ownership.target.get());
             let is_unknown = crate::unknown::differ(entry, actual, target);
             if is_unknown {
                 new.canary = unknown::needs_proof(self, &new);
@@ -207,14 +209,14 @@ impl<'p> Planner<'p> {
             step.awaits_boot =
                 risk.awaits_boot && read_at_start(entry, actual) != read_at_start(entry, target);
             let needs_boot = risk.class == Class::Reboot
-                || self.reloads_module(&own, old)
-                || (own.target.value.is_some()
+                || self.reloads_module(&ownership, old)
+                || (ownership.target.value.is_some()
                     && super::data::changes_keys(self.store.context, entry, &paths));
             if previous.is_none() && needs_boot {
                 let patch = old.map_or(&new.patch, |old| &old.patch);
                 previous = Some(slot.previous(
-                    &own.original,
-                    &own.now,
+                    &ownership.original,
+                    &ownership.now,
                     old.map(|old| old.value.as_str()),
                     patch,
                 )?);
@@ -224,14 +226,16 @@ impl<'p> Planner<'p> {
                 _ if at_boot => Effect::AtBoot,
                 _ if previous.is_some() => Effect::Live,
                 _ if files::is_being_replaced(self, entry) => Effect::Tried,
-                Some(old) if wanted.is_none() && is_safe_to_restore(&own, old, risk.class) => {
+                Some(old)
+                    if wanted.is_none() && is_safe_to_restore(&ownership, old, risk.class) =>
+                {
                     Effect::Live
                 }
                 _ => risk.class.effect(),
             };
             let restarts = effect == Effect::Live
                 && (risk.restarts || crate::risk(&entry.map, &entry.key, None).restarts);
-            let value = own
+            let value = ownership
                 .target
                 .get()
                 .map(|value| self.store.expanded(value).ok_or(Held::Lost))
@@ -240,10 +244,11 @@ impl<'p> Planner<'p> {
             if !old.is_some_and(ConfigurationEntry::is_on_its_way) {
                 replaced.clear();
             }
-            let is_implied =
-                own.actual.value.is_none() && own.original.value.is_none() && !entry.is_merged();
-            if !is_implied && !replaced.contains(&own.actual) {
-                replaced.push(own.actual.clone());
+            let is_implied = ownership.actual.value.is_none()
+                && ownership.original.value.is_none()
+                && !entry.is_merged();
+            if !is_implied && !replaced.contains(&ownership.actual) {
+                replaced.push(ownership.actual.clone());
             }
             if wanted.is_some() { Sending } else { TakenBack }
         };
@@ -253,7 +258,7 @@ impl<'p> Planner<'p> {
         if is_settled {
             (previous, replaced) = (None, Vec::new());
         }
-        self.complete(&mut new, &own, previous, &replaced)?;
+        self.complete(&mut new, &ownership, previous, &replaced)?;
         if let Some(old) = old.filter(|_| is_original_lost) {
             // The key may still be restored.
             (new.before, new.saved) = (old.before.clone(), old.saved.clone());
@@ -304,34 +309,37 @@ impl<'p> Planner<'p> {
     fn complete(
         &self,
         new: &mut ConfigurationEntry,
-        own: &Ownership<'_>,
+        ownership: &Ownership<'_>,
         previous: Option<PreviousValue>,
         replaced: &[Content],
     ) -> Result<(), KeyError> {
         let running = previous
             .as_ref()
-            .and_then(|previous| own.merged(previous.value.as_deref()).ok());
-        let needed: Vec<_> = running.iter().chain([&own.original]).collect();
-        new.saved = own.slot.save(&needed, &[&own.actual, &own.target])?;
-        new.before = own.slot.close(&own.original)?;
+            .and_then(|previous| ownership.merged(previous.value.as_deref()).ok());
+        let needed: Vec<_> = running.iter().chain([&ownership.original]).collect();
+        new.saved = ownership
+            .slot
+            .save(&needed, &[&ownership.actual, &ownership.target])?;
+        new.before = ownership.slot.close(&ownership.original)?;
         for content in replaced {
             new.replaces.push(
-                own.slot
+                ownership
+                    .slot
                     .close(content)?
                     .unwrap_or_else(|| ABSENT.to_owned()),
             );
         }
         new.boot_id = previous.as_ref().and(self.boot).map(str::to_owned);
         new.previous = previous;
-        new.adopted_by.clone_from(&own.adopted_by);
-        new.successors.clone_from(&own.successors);
-        new.legacy_merge = own.needs_legacy_merge(&new.value);
+        new.adopted_by.clone_from(&ownership.adopted_by);
+        new.successors.clone_from(&ownership.successors);
+        new.legacy_merge = ownership.needs_legacy_merge(&new.value);
         Ok(())
     }
 
     /// Talos loads a new kernel module immediately, but never reloads or unloads one.
-    fn reloads_module(&self, own: &Ownership<'_>, old: Option<&ConfigurationEntry>) -> bool {
-        let entry = own.slot.entry;
+    fn reloads_module(&self, ownership: &Ownership<'_>, old: Option<&ConfigurationEntry>) -> bool {
+        let entry = ownership.slot.entry;
         if !risk::covers(risk::table::KERNEL_MODULES, &entry.map) {
             return false;
         }
@@ -339,7 +347,8 @@ impl<'p> Planner<'p> {
         if old.is_some_and(|old| {
             old.is_open()
                 && (old.state == TakenBack
-                    || *own.replaced.first().unwrap_or(&own.original) == own.target)
+                    || *ownership.replaced.first().unwrap_or(&ownership.original)
+                        == ownership.target)
         }) {
             return false;
         }
@@ -358,7 +367,7 @@ impl<'p> Planner<'p> {
         if entry.is_document() {
             return is_loaded(&entry.key);
         }
-        let (now, target) = (items(own.now.get()), items(own.target.get()));
+        let (now, target) = (items(ownership.now.get()), items(ownership.target.get()));
         let (kept, added): (Vec<_>, Vec<_>) =
             target.into_iter().partition(|item| now.contains(item));
         kept != now
@@ -371,12 +380,19 @@ impl<'p> Planner<'p> {
 
 /// Whether the former value is restored without a trial. Services were healthy with it, but the
 /// network may have changed since, unless the machine had that value a moment ago.
-fn is_safe_to_restore(own: &Ownership<'_>, old: &ConfigurationEntry, class: Class) -> bool {
+fn is_safe_to_restore(ownership: &Ownership<'_>, old: &ConfigurationEntry, class: Class) -> bool {
     match old.state {
         // The plan that recorded this state has decided so. A trial is recorded as Tried.
         TakenBack => true,
-        _ if !own.adopted_by.is_empty() => false,
-        Sending if own.replaced.iter().all(|had| *had == own.original) => true,
+        _ if !ownership.adopted_by.is_empty() => false,
+        Sending
+            if ownership
+                .replaced
+                .iter()
+                .all(|had| *had == ownership.original) =>
+        {
+            true
+        }
         _ => class == Class::Service,
     }
 }

@@ -117,14 +117,14 @@ fn moved_parts(
 }
 
 /// The former, the last working and the current value of an entry.
-fn history(slot: Slot<'_>, own: &ConfigurationEntry) -> Result<[Content; 3], KeyError> {
+fn history(slot: Slot<'_>, recorded: &ConfigurationEntry) -> Result<[Content; 3], KeyError> {
     let actual = slot.actual();
-    let original = if own.state == EntryState::Conflict {
+    let original = if recorded.state == EntryState::Conflict {
         actual.clone()
     } else {
-        slot.original(own, &actual)?
+        slot.original(recorded, &actual)?
     };
-    let running = match &own.previous {
+    let running = match &recorded.previous {
         Some(previous) => slot.merged(&original, previous.value.as_deref())?,
         None => actual.clone(),
     };
