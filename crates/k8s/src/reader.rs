@@ -137,6 +137,8 @@ pub fn is_object_name(name: &str) -> bool {
 pub struct DirectReader {
     client: Client,
     deadline: Duration,
+    /// The page size for lists whose length other people control.
+    scan_page: u32,
 }
 
 impl Debug for DirectReader {
@@ -155,7 +157,17 @@ impl DirectReader {
 
     /// Reads through `client`, with a timeout of `deadline` per read.
     pub fn with_deadline(client: Client, deadline: Duration) -> Self {
-        Self { client, deadline }
+        Self {
+            client,
+            deadline,
+            scan_page: SMALL_PAGE,
+        }
+    }
+
+    /// Scans in pages of `scan_page` objects. Larger pages cost memory, and save round trips.
+    #[must_use]
+    pub fn with_pages_of(self, scan_page: u32) -> Self {
+        Self { scan_page, ..self }
     }
 
     async fn bounded<T>(
@@ -222,7 +234,7 @@ impl DirectReader {
         let mut items = Vec::new();
         let mut more = String::new();
         loop {
-            let path = format!("{root}/{}?limit={SMALL_PAGE}{more}", kind.plural);
+            let path = format!("{root}/{}?limit={}{more}", kind.plural, self.scan_page);
             match self.get_path(path, format!("all {}", kind.plural)).await? {
                 Foreign::Found(mut page) => {
                     if let Some(found) = page["items"].as_array_mut() {

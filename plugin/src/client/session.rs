@@ -32,6 +32,9 @@ use crate::ui::format::Format;
 use crate::ui::io::{Env, Io};
 use crate::ui::notes::Notes;
 
+/// The page size of lists, as in kubectl.
+const PAGE: u32 = 500;
+
 /// How far a dry run goes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum DryRun {
@@ -184,7 +187,7 @@ impl Session {
     /// The uncached reader that provides the counts for the rules.
     pub fn reader(&self) -> DirectReader {
         let limit = self.limit.unwrap_or(Duration::from_hours(24));
-        DirectReader::with_deadline(self.client(), limit)
+        DirectReader::with_deadline(self.client(), limit).with_pages_of(PAGE)
     }
 
     /// Runs `call` with the request timeout, and adds `request` to any error.
@@ -234,7 +237,7 @@ impl Session {
         let mut items: Vec<T> = Vec::new();
         let mut next = String::new();
         loop {
-            let url = format!("{path}?limit=500{query}{next}");
+            let url = format!("{path}?limit={PAGE}{query}{next}");
             let page: Page<D> = self.fetch("list", &url).await?;
             items.extend(page.items.into_iter().filter_map(&mut keep));
             match page.metadata.continue_.filter(|token| !token.is_empty()) {

@@ -199,3 +199,33 @@ fn the_plan_lists_the_disruption_budgets_once_for_all_machines() {
     );
     assert_eq!(cluster.sent("/poddisruptionbudgets").len(), 1);
 }
+
+#[test]
+fn the_plan_warns_of_kubelets_that_reset_the_readiness_of_their_pods() {
+    for (from, to, is_reset) in [("v1.33.4", "v1.34.3", true), ("v1.34.3", "v1.35.0", false)] {
+        let cluster = cluster();
+        cluster.patch_spec(DEMO, json!({"upgrades": {"backup": "Skip"}}));
+        for name in ["cp-1", "cp-2", "cp-3", "w-1", "w-2"] {
+            let status = json!({"kubernetesVersion": from});
+            cluster.patch_status(&format!("talosmachines/{name}"), status);
+        }
+        let plan = cluster.exits(0, &format!("plan upgrade --kubernetes {to}"));
+        let warns = plan.out.contains("reports its pods as not Ready");
+        assert_eq!(warns, is_reset, "{plan:?}");
+    }
+}
+
+#[test]
+fn the_dry_run_reads_large_pages_and_does_not_read_its_cluster_twice() {
+    let cluster = cluster();
+    cluster.patch_spec(DEMO, json!({"upgrades": {"backup": "Skip"}}));
+    cluster.exits(0, &format!("plan upgrade {BOTH}"));
+    let reads = || cluster.sent("^GET .*/talosclusters/demo").len();
+    let of_plan = reads();
+    cluster.exits(0, &format!("upgrade {BOTH} --dry-run"));
+    assert_eq!(reads(), 2 * of_plan + 1);
+    for kind in ["nodes", "persistentvolumes", "pods"] {
+        assert!(!cluster.sent(&format!("/{kind}.*limit=500")).is_empty());
+    }
+    assert!(cluster.sent(r"limit=100\b").is_empty());
+}

@@ -22,7 +22,7 @@ impl DirectReader {
             Some(namespace) => format!("{} in {namespace}", K::plural(&())),
             None => format!("all {}", K::plural(&())),
         };
-        let mut params = params.limit(SMALL_PAGE);
+        let mut params = params.limit(self.scan_page);
         loop {
             let request = Request::new(K::url_path(&(), namespace)).list(&params);
             let read = async {

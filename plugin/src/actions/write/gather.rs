@@ -149,14 +149,14 @@ fn cannot_tell(read: String, error: &ReadError) -> CannotTell {
 }
 
 async fn cluster(session: &Session, object: &Value) -> Cluster {
-    let Some(name) = object
-        .pointer(if object["kind"] == "TalosCluster" {
-            "/metadata/name"
-        } else {
-            "/spec/clusterRef/name"
-        })
-        .and_then(Value::as_str)
-    else {
+    let name = if object["kind"] != "TalosCluster" {
+        &object["spec"]["clusterRef"]["name"]
+    } else if let Ok(cluster) = serde_json::from_value(object.clone()) {
+        return Ok(Some(Box::new(cluster)));
+    } else {
+        &object["metadata"]["name"]
+    };
+    let Some(name) = name.as_str() else {
         return Ok(None);
     };
     let namespace = &session.namespace;
