@@ -94,7 +94,7 @@ pub(crate) fn ahead(
     obstacle(
         Reason::Downgrade,
         format!(
-            "{} runs {component} {newer}, which is newer than {target}, and Ichor never downgrades automatically. Set spec.{}.version to {newer}{undo}",
+            "{} runs {component} {newer}, which is newer than {target}, and Ichor never downgrades automatically. Request {newer} or later (spec.{}.version){undo}",
             name(machine),
             component.key()
         ),
