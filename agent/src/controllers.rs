@@ -85,6 +85,7 @@ async fn reconcile_cluster(
         let conflicts = matches!(error, PassError::Write(error) if errors::is_conflict(error));
         if conflicts && observed != cluster.metadata.generation {
             // An edit also makes the webhook and the backup controller write the status.
+            tokio::time::sleep(ctx.settings.wipe_poll / 4).await;
             ctx.wake_cluster_now(namespace, name);
         } else {
             // Otherwise the retry would be postponed until the next regular check.

@@ -220,8 +220,7 @@ pub struct DrainPass {
     pub came_back: Option<String>,
     /// Whether the last Ready pod of a ReplicaSet was kept.
     pub(crate) keeps_replica: bool,
-    /// The agent's pods, once all other pods are terminating. No PodDisruptionBudget can block
-    /// the drain then, so the agent moves without waiting for the others.
+    /// The agent's pods, once all other pods that the drain evicts are terminating.
     pub(crate) movable_agents: Vec<AgentPod>,
     /// The UIDs of terminating pods.
     pub(crate) leaving: Vec<String>,

@@ -416,7 +416,7 @@ fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
 fn back(s: &Snapshot, left: &str) -> Step {
     use OperationPhase::{Complete, Failed};
     let mut recovered = s.recovered;
-    let mut accepts_pods = s.recovered;
+    let mut accepts_pods = false;
     let missing = match &s.seen {
         Seen::Machine(answer) if answer.boot_id == left => {
             if answer.running && s.away >= s.limits.leave_boot {
@@ -531,11 +531,11 @@ fn back(s: &Snapshot, left: &str) -> Step {
             DaemonSetFact::Failed(message) => Step::PauseForDaemonSet { message },
             DaemonSetFact::Starting(message) => Step::AwaitDaemonSets { message },
             _ if s.away < s.limits.come_back => Step::AwaitDaemonSets { message: missing },
-            _ => unhealthy(s, &missing, accepts_pods),
+            _ => unhealthy(s, &missing),
         };
     }
     if s.away >= s.limits.come_back {
-        return unhealthy(s, &missing, accepts_pods);
+        return unhealthy(s, &missing);
     }
     if accepts_pods {
         return Step::AwaitStaticPods { message: missing };
@@ -543,15 +543,15 @@ fn back(s: &Snapshot, left: &str) -> Step {
     Step::Wait { message: missing }
 }
 
-fn unhealthy(s: &Snapshot, missing: &str, accepts_pods: bool) -> Step {
+fn unhealthy(s: &Snapshot, missing: &str) -> Step {
     let reason = match s.seen {
         Seen::Other(_) => BlockedReason::IdentityMismatch,
         _ => BlockedReason::NodeUnreachable,
     };
-    let cordon = if accepts_pods {
+    let cordon = if s.recovered {
         ""
     } else {
-        ". Its Node stays cordoned until the machine recovers"
+        ". A cordoned Node stays cordoned until the machine recovers"
     };
     // An upgrade restarts through the firmware, where a forgotten ISO halts the machine.
     let firmware = if matches!(s.seen, Seen::Silent(_) | Seen::Refuses(_)) && !s.shutdown {

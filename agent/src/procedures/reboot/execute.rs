@@ -270,8 +270,9 @@ async fn execute(
             Ok(await_boot(ctx, observed, left.unwrap_or_default()).await)
         }
         Step::AwaitStaticPods { message } => {
-            // The next pass repeats a request that has failed.
-            let _ = undo_cordon(observed).await;
+            if let Err(error) = undo_cordon(observed).await {
+                tracing::warn!(%error, "failed to uncordon the Node; the next pass tries again");
+            }
             Box::pin(execute(ctx, run, observed, Step::Wait { message })).await
         }
         Step::AwaitDaemonSets { message } => {
