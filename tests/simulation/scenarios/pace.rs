@@ -6,7 +6,7 @@ use ichor_agent::Settings;
 use serde_json::{Value, json};
 
 use super::operations::{until_complete, until_reason};
-use super::steps::{fail_requests, free, is_cordoned, protect, run_pod};
+use super::steps::{end_request_faults, fail_requests, free, is_cordoned, protect};
 use super::{closed_window, scenario, scenario_with};
 use crate::api::resources::{DAEMON_SET, MACHINE, NODE, OPERATION, POD};
 use crate::api::{RequestFault, items, text};
@@ -154,10 +154,14 @@ fn an_edit_starts_its_upgrade_after_a_conflict_on_the_status() {
     with_defaults(Dedicated, async |world| {
         clock::minutes(1).await;
         let status = ["^PUT .*/talosclusters/[^/]*/status"];
-        let conflicts = fail_requests(world, &status, RequestFault::Status(409), 2);
+        let conflicts = fail_requests(world, &status, RequestFault::Status(409), usize::MAX);
         world.edit_cluster(json!({"talos": {"version": "v1.14.2"}}));
+        // Other controllers write that status too, so a number of conflicts could miss the upgrade.
+        clock::seconds(1).await;
+        assert!(world.api.list(OPERATION).is_empty());
+        assert!((1..20).contains(&conflicts()), "{}", conflicts());
+        end_request_faults(world);
         assert_within(PROMPT, || !world.api.list(OPERATION).is_empty()).await;
-        assert_eq!(conflicts(), 2);
     });
 }
 
@@ -170,8 +174,10 @@ fn the_agent_moves_while_the_last_evicted_pod_terminates() {
             let leader = world.leader().unwrap();
             let node = text(&leader["spec"]["nodeName"]);
             let finalizers = |names: Value| json!({"metadata": {"finalizers": names}});
-            run_pod(world, "slow", node, finalizers(json!(["example.com/slow"]))).await;
             protect(world, node).await;
+            let slow = || world.object(POD, &format!("on-{node}")).unwrap();
+            let finalizer = finalizers(json!(["example.com/slow"]));
+            world.api.patch(POD, &slow(), &finalizer);
             reboot(world, "reboot", node);
             until_reason(world, "reboot", "DrainFailed").await;
             let is_leading = || world.leader().is_some_and(|pod| pod.uid() == leader.uid());
@@ -190,8 +196,7 @@ fn the_agent_moves_while_the_last_evicted_pod_terminates() {
             })
             .await;
             assert_eq!(world.calls("Reboot"), [""; 0]);
-            let slow = world.object(POD, "slow").unwrap();
-            world.api.patch(POD, &slow, &finalizers(Value::Null));
+            world.api.patch(POD, &slow(), &finalizers(Value::Null));
             until_complete(world, "reboot").await;
         });
     }
