@@ -140,6 +140,17 @@ fn the_plugin_waits_and_creates_operations_in_one_place() {
 }
 
 #[test]
+fn only_the_driver_prompts_and_tells_text_from_documents() {
+    let driver = ["ui/", "client/", "watch", "actions/write", "actions/gated"];
+    let pattern = r"io\.(is_text|is_document|document_format|confirm|ask)\(";
+    let (mut users, pattern) = (plugin(), regex::Regex::new(pattern).unwrap());
+    users.retain(|_, source| pattern.is_match(source));
+    assert!(users.contains_key("client/consent"));
+    users.retain(|name, _| !driver.iter().any(|part| name.starts_with(part)));
+    assert!(users.is_empty(), "{:?}", users.keys());
+}
+
+#[test]
 fn upward_and_sideways_imports_are_detected() {
     for (source, expected) in [
         ("use crate::engine::{Outcome, lock};", 0),

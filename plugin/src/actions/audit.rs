@@ -121,7 +121,24 @@ pub async fn record(session: &Session, action: &str, kind: &str, name: &str) -> 
     AuditRecord::new(session, access::actor(session).await, action, kind, name)
 }
 
-/// Reports a change to `object`: as `line`, as its name, or as a record with `line` as the notice.
+/// Reports a change to `object` as its name, or as a record with `notice`. Returns false for text.
+pub async fn recorded<K: Resource<DynamicType = ()>>(
+    session: &Session,
+    action: &str,
+    object: &K,
+    notice: &str,
+    io: &mut Io<'_>,
+) -> Result<bool, Error> {
+    let report = async {
+        AuditRecord {
+            notice: Some(notice.to_owned()),
+            ..record(session, action, &K::kind(&()), name_of(object.meta())).await
+        }
+    };
+    io.result(report, [object]).await
+}
+
+/// Like [`recorded`], and prints `line` as the text.
 pub async fn changed<K: Resource<DynamicType = ()>>(
     session: &Session,
     action: &str,
@@ -129,13 +146,7 @@ pub async fn changed<K: Resource<DynamicType = ()>>(
     line: &str,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
-    let report = async {
-        AuditRecord {
-            notice: Some(line.to_owned()),
-            ..record(session, action, &K::kind(&()), name_of(object.meta())).await
-        }
-    };
-    if !io.result(report, [object]).await? {
+    if !recorded(session, action, object, line, io).await? {
         io.out_lines(line.lines());
     }
     Ok(())

@@ -130,7 +130,8 @@ impl<'a> Remove<'a> {
             if code != exit::DONE {
                 return Ok(code);
             }
-            if io.is_document() {
+            // A command prints one result.
+            if io.printed_document {
                 return self.follow(&machine, io).await;
             }
         }
@@ -302,17 +303,10 @@ impl<'a> Remove<'a> {
             .condition(REMOVAL_CONDITION)
             .is_some_and(|c| c.reason == BlockedReason::LocalData);
         if answers.is_empty() && !keeps_data && self.accepted.is_empty() {
-            let is_text = io.is_text();
-            if !is_text {
-                self.report(
-                    &machine,
-                    &Action::DeleteMachine.audit(false),
-                    "is already being removed",
-                    io,
-                )
-                .await?;
-            }
-            if self.args.watch || !is_text {
+            let action = Action::DeleteMachine.audit(false);
+            let notice = self.result_line("is already being removed");
+            let is_recorded = audit::recorded(self.session, &action, &machine, &notice, io).await?;
+            if self.args.watch || is_recorded {
                 return self.follow(&machine, io).await;
             }
             let around = Objects::around(self.session, &machine).await;

@@ -100,9 +100,7 @@ pub async fn run(
                 matters.extend(cause.filter(|cause| cause.is_urgent(&group)));
             }
         }
-        if io.is_text() {
-            matters = findings::merged(&matters, &group);
-        }
+        let matters = why::listed(matters, &group, &format);
         let explained = explained(session, matters, &group, &format).await;
         for (matter, advice) in &explained {
             report.add(&group, matter.clone(), advice.clone());

@@ -135,8 +135,9 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
         )));
     }
     // The approval prints the result. Only a change in Git has a record of its own.
-    if !approves || (added.git.is_some() && io.is_document()) {
-        io.result(record, [&this.machine]).await?;
+    if !approves || added.git.is_some() {
+        let named = (!approves).then_some(&this.machine);
+        io.result(record, named).await?;
     }
     if session.dry_run == DryRun::Server {
         return Ok(exit::DONE);

@@ -45,8 +45,8 @@ pub struct CheckArgs {
 }
 
 pub async fn run(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
-    if args.markdown && !io.is_text() {
-        return Err(Error::usage("--markdown cannot be combined with --output"));
+    if args.markdown {
+        io.require_format(&[], "check --markdown")?;
     }
     let report = match check(args, env, io).await {
         // Otherwise, the job summary would be empty.

@@ -93,20 +93,21 @@ pub async fn run(session: &Session, args: &InitArgs, io: &mut Io<'_>) -> Result<
             let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default();
             managed = Some((place.name.clone(), namespace.to_owned()));
         }
-        let is_named = io.reference(&place.reference);
-        if io.is_json() {
+        if !io.reference(&place.reference) {
+            io.out_lines(args.apply.then(|| format!("{} created", place.title)));
             items.push(object);
-        } else if io.is_document() || !(is_named || args.apply) {
-            io.manifest(&object)?;
-        }
-        if args.apply && !is_named {
-            io.out_lines([format!("{} created", place.title)]);
         }
         if args.apply && place.request("get").resource == TALOS_ACCOUNTS {
             account = Some(place);
         }
     }
-    io.json_list(&items)?;
+    if !io.json_list(&items)? {
+        for object in &items {
+            if !io.document(object)? && !args.apply {
+                io.manifest(object)?;
+            }
+        }
+    }
     for note in declared.notes {
         io.note(&note);
     }

@@ -94,12 +94,14 @@ fn print<'a>(
     unseen: impl IntoIterator<Item = &'a String>,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
-    if !io.is_text() {
+    if io.document(plan)? {
         for what in unseen {
             io.note(&format!("Not checked: {}", printable(what)));
         }
+    } else {
+        io.out_lines(lines);
     }
-    io.show(plan, lines)
+    Ok(())
 }
 
 /// Prints the plan. The exit code tells whether the upgrade is blocked.

@@ -92,7 +92,7 @@ pub async fn run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Resu
     if code == exit::DONE && is_ready(&resources::machine(session, new_name).await?) {
         Box::pin(patches::wait(session, new_name, None, io)).await?;
     }
-    if code == exit::DONE && !io.is_text() {
+    if code == exit::DONE {
         let new = resources::machine(session, new_name).await?;
         let state = if is_ready(&new) {
             "is Ready"
@@ -100,7 +100,7 @@ pub async fn run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Resu
             "is not Ready yet"
         };
         let notice = format!("{new_name}, the replacement for {name}, {state}");
-        audit::changed(session, "replace", &new, &notice, io).await?;
+        audit::recorded(session, "replace", &new, &notice, io).await?;
     }
     Ok(code)
 }

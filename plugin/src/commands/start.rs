@@ -118,17 +118,18 @@ pub async fn run(session: &Session, args: &StartArgs, io: &mut Io<'_>) -> Result
         )
     };
     // A document has no other place for the list.
-    listed.retain(|_| !io.is_text());
-    let line = [listed, vec![line]].concat().join("\n");
+    let notice = [listed, vec![line.clone()]].concat().join("\n");
     let Some(operation) = operation else {
-        audit::changed(session, "start", cluster, &line, io).await?;
+        let is_recorded = audit::recorded(session, "start", cluster, &notice, io).await?;
+        io.out_lines((!is_recorded).then_some(line));
         return work::patches(session, name, patches, io).await;
     };
     marker.uid = operation.metadata.uid.clone().unwrap_or_default();
     marker.operation = None;
     marker.inputs.take_if(|_| !operation.is_automatic());
     resources::patch(session, operation, Start::patch(Some(&marker))).await?;
-    audit::changed(session, "start", operation, &line, io).await?;
+    let is_recorded = audit::recorded(session, "start", operation, &notice, io).await?;
+    io.out_lines((!is_recorded).then_some(line));
     work::operation(session, &change.record.name, io).await
 }
 

@@ -4,7 +4,6 @@ pub mod machine;
 pub mod operation;
 
 use clap::Args;
-use futures::future::OptionFuture;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosHistory, TalosMachine, TalosOperation};
 
 use crate::actions::patch;
@@ -56,7 +55,7 @@ pub async fn run(session: &Session, args: &StatusArgs, io: &mut Io<'_>) -> Resul
     }
     // List concurrently, so that the command takes one round trip.
     let (histories, objects) = tokio::join!(
-        histories(session, namespace, only, io.is_text()),
+        histories(session, namespace, only),
         Objects::read(session, namespace, only),
     );
     let objects = Objects {
@@ -64,21 +63,22 @@ pub async fn run(session: &Session, args: &StatusArgs, io: &mut Io<'_>) -> Resul
         ..objects?
     };
     let groups = objects.groups(only);
-    if io.is_document() {
-        io.document(&status::report(&groups, session.clock()))?;
-    }
     for group in &groups {
         io.names(group.cluster);
         io.names(group.machines.iter().copied());
     }
-    if io.is_text() && groups.is_empty() {
+    let report = async { status::report(&groups, session.clock()) };
+    if io.result(report, None::<&TalosCluster>).await? {
+        return Ok(exit::DONE);
+    }
+    if groups.is_empty() {
         io.note(&none_found(namespace));
         if namespace.is_some()
             && let Some(elsewhere) = resources::elsewhere(session, "status").await
         {
             io.note(&elsewhere);
         }
-    } else if io.is_text() {
+    } else {
         io.out_lines(status::lines(&groups, &session.format(io), io.is_wide()));
     }
     Ok(exit::DONE)
@@ -89,10 +89,9 @@ async fn histories(
     session: &Session,
     namespace: Option<&str>,
     only: Option<&str>,
-    is_text: bool,
 ) -> Vec<TalosHistory> {
-    let read = OptionFuture::from(is_text.then(|| resources::histories(session, namespace, only)));
-    read.await.and_then(Result::ok).unwrap_or_default()
+    let read = resources::histories(session, namespace, only);
+    read.await.unwrap_or_default()
 }
 
 async fn is_cluster(
@@ -153,9 +152,9 @@ async fn watch(
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
     // The shipped roles can get the Lease, but not watch it.
-    let (is_text, wide, mut objects) = (io.is_text(), io.is_wide(), Objects::default());
+    let (wide, mut objects) = (io.is_wide(), Objects::default());
     let unwatched = async || {
-        let histories = histories(session, namespace, only, is_text);
+        let histories = histories(session, namespace, only);
         tokio::join!(resources::leaderless_since(session), histories)
     };
     let keep = |objects: &mut Objects, read| (objects.leaderless_since, objects.histories) = read;
@@ -170,14 +169,12 @@ async fn watch(
         .polling(LEASE_INTERVAL, unwatched, keep);
     let followed = watch.follow(io, |Store { objects, .. }, format| {
         let groups = objects.groups(only);
-        if !is_text {
-            return Frame::of(format, &status::report(&groups, session.clock()), []);
-        }
-        Frame::lines(match only {
+        let lines = match only {
             Some(name) if groups.is_empty() => vec![format!("TalosCluster {name} not found.")],
             None if groups.is_empty() => vec![none_found(namespace)],
             _ => status::lines(&groups, format, wide),
-        })
+        };
+        Frame::of(format, &status::report(&groups, session.clock()), lines)
     });
     followed.await
 }

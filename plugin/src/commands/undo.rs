@@ -117,7 +117,7 @@ async fn print(
         Chosen::Patch(name) => ("TalosConfigPatch", name),
         Chosen::Upgrade(_) => ("TalosCluster", name_of(&scene.cluster.metadata)),
     };
-    if io.is_document() {
+    let document = async {
         let mut record = audit::record(session, "undo", kind, name).await;
         record.notice = Some(done.notice.clone());
         if let Some(written) = done.written.clone() {
@@ -126,16 +126,14 @@ async fn print(
         }
         record.notice.take_if(|text| text.is_empty());
         let operations = done.operations.iter();
-        io.document(&Document {
+        Document {
             record,
-
             report: &done.report,
             operations: operations.map(|o| name_of(&o.metadata)).collect(),
-        })?;
-    } else if done.operations.is_empty() {
+        }
+    };
+    if done.operations.is_empty() {
         io.name(kind, name);
-    } else {
-        io.names(&done.operations);
     }
-    Ok(())
+    io.result(document, &done.operations).await.map(drop)
 }

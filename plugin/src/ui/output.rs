@@ -144,15 +144,10 @@ impl Io<'_> {
         self.document_format().is_some()
     }
 
-    /// Whether stdout gets JSON, which has no stream of documents.
-    pub fn is_json(&self) -> bool {
-        self.output == Some(Output::Json)
-    }
-
     /// Prints `objects` as a List for `-o json`, and returns whether that is the format.
     pub fn json_list(&mut self, objects: &[Value]) -> Result<bool, Error> {
         let list = || json!({"apiVersion": "v1", "kind": "List", "items": objects});
-        Ok(self.is_json() && self.document(&list())?)
+        Ok(self.output == Some(Output::Json) && self.document(&list())?)
     }
 
     /// Prints `manifest` as YAML, unless JSON is requested.

@@ -16,6 +16,14 @@ const CAUSES: usize = 5;
 /// How many equal findings are shown in full when each has its own command.
 const EXAMPLES: usize = 3;
 
+/// The findings to explain. Text merges those that have one cause, and a document lists each.
+pub fn listed<'a>(all: Vec<Finding<'a>>, group: &Group<'a>, format: &Format) -> Vec<Finding<'a>> {
+    match format.document {
+        Some(_) => all,
+        None => ichor_diagnosis::findings::merged(&all, group),
+    }
+}
+
 /// One paragraph for each distinct piece of advice, after the causes that it addresses.
 pub fn paragraphs(explained: &[(Finding<'_>, Advice)], format: &Format) -> Vec<Vec<String>> {
     let mut grouped: Vec<(&Advice, Vec<&Finding<'_>>)> = Vec::new();

@@ -4,6 +4,7 @@
 use ichor_api::TalosMachine;
 
 use super::{Afterward, Remove};
+use crate::actions::audit;
 use crate::actions::update::replaced;
 use crate::actions::write::Call;
 use crate::actions::write::failure;
@@ -37,7 +38,7 @@ impl Remove<'_> {
             return Err(replaced("TalosMachine", &self.name));
         }
         let plan = Box::pin(run.plan()).await;
-        if !matches!(plan, WritePlan::Direct) || io.is_document() {
+        if !matches!(plan, WritePlan::Direct) {
             run.identify().await;
         }
         let what = format!(
@@ -59,7 +60,7 @@ impl Remove<'_> {
                 };
                 let question = format!("{what} {fate}.{then}");
                 self.confirm(io, &question, &self.name)?;
-                self.direct(machine, &run, io).await
+                self.direct(machine, io).await
             }
             WritePlan::Refused { message, .. } => {
                 let refused = Err(run.refused(message));
@@ -104,17 +105,11 @@ impl Remove<'_> {
     }
 
     /// Removes a machine that is not managed from Git.
-    async fn direct(
-        &self,
-        machine: TalosMachine,
-        run: &Run<'_>,
-        io: &mut Io<'_>,
-    ) -> Result<u8, Error> {
+    async fn direct(&self, machine: TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
         let machine = self.mark_and_delete(machine, io).await?;
-        if io.is_document() {
-            let finished = Ok(run.written(Written::Direct));
-            self.gated().show(&finished, io)?;
-        } else if !io.name("TalosMachine", &self.name) {
+        let action = ACTION.audit(false);
+        let record = audit::record(self.session, &action, ACTION.kind(), &self.name);
+        if !io.result(record, [&machine]).await? {
             let result = match (self.session.is_dry(), self.args.queue) {
                 (true, _) => "would be removed",
                 (false, true) => "is queued for removal",
@@ -164,8 +159,10 @@ impl Remove<'_> {
                 Box::pin(run.over(&then, interrupt.as_mut(), nothing)).await
             }
             // The machine is not managed from Git, so there is nothing to propose.
-            _ if io.is_document() => Ok(run.written(Written::Already)),
-            _ => return Ok(exit::DONE),
+            _ => {
+                io.document(&run.written(Written::Already).record)?;
+                return Ok(exit::DONE);
+            }
         };
         gated.show(&ended, io)
     }
