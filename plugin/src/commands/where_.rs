@@ -136,27 +136,21 @@ async fn find(session: &Session, object: &Object) -> Result<Whereabouts, Error> 
         edit: Edit::SetFields,
         why: String::new(),
     };
-    let look = async {
-        let checkout = gitops::open(session, &gathered, &request).await?;
-        let (sources, object) = (
-            gitops::sources(&gathered, &request),
-            gitops::object(&gathered),
-        );
-        let place = checkout.find(&sources, &object).await?;
-        Ok::<_, git::Error>((checkout.remote.page(), checkout.branch, place))
+    let git_failed = |why: git::Error| {
+        let next = if why.is_permanent() {
+            SEARCH_MANUALLY
+        } else {
+            why.next()
+        };
+        no(why.to_string(), next)
     };
-    let (page, branch, place) = look.await.map_err(|why| {
-        no(
-            why.to_string(),
-            if why.is_permanent() {
-                SEARCH_MANUALLY
-            } else {
-                why.next()
-            },
-        )
-    })?;
-    found.repository = Some(page);
-    found.branch = Some(branch);
+    let checkout = gitops::open(session, &gathered, &request).await;
+    let checkout = checkout.map_err(git_failed)?;
+    let sources = gitops::sources(&gathered, &request);
+    let place = checkout.find(&sources, &gitops::object(&gathered)).await;
+    let place = place.map_err(git_failed)?;
+    found.repository = Some(checkout.remote.page());
+    found.branch = Some(checkout.branch);
     found.file = Some(place.file);
     found.line = Some(place.line);
     Ok(found)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ichor_api::cluster::DeletionPolicy;
 use ichor_api::names::{ALLOW_DELETE, GROUP};
-use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_manifests::{Change, Key, Review, Severity};
 use ichor_rules::count::stable_count;
 use serde_json::Value;
@@ -29,7 +29,9 @@ pub fn add(forecast: &mut Forecast<'_>) {
         add_requests(forecast, change);
         let patch = review.after.patches.get(key);
         let patch = patch.or(review.before.patches.get(key));
-        if patch.is_some_and(|patch| !has_cluster(review, key, patch)) {
+        if patch
+            .is_some_and(|patch| cluster_of(review, key, &patch.spec.cluster_ref.name).is_none())
+        {
             forecast.unknown(key, "whether the change restarts or reboots machines, because the input lacks its TalosCluster");
         }
         let is_described = described.contains(&(key.namespace.clone(), key.to_string()));
@@ -79,9 +81,10 @@ pub fn add(forecast: &mut Forecast<'_>) {
     }
 }
 
-fn has_cluster(review: &Review, key: &Key, patch: &TalosConfigPatch) -> bool {
+/// The TalosCluster `name` in the namespace of `key`, after the merge.
+fn cluster_of<'r>(review: &'r Review, key: &Key, name: &str) -> Option<&'r Key> {
     let mut clusters = review.after.clusters.keys();
-    clusters.any(|own| own.namespace == key.namespace && own.name == patch.spec.cluster_ref.name)
+    clusters.find(|cluster| cluster.namespace == key.namespace && cluster.name == name)
 }
 
 /// The paths, to a depth of three, at which two manifests differ. Map keys stay hidden.
@@ -174,10 +177,6 @@ fn add_requests(forecast: &mut Forecast<'_>, change: &Change) {
 
 fn remove(forecast: &mut Forecast<'_>, key: &Key, machine: &TalosMachine) {
     let step = forecast.step(key, "delete the object");
-    if machine.consents(ALLOW_DELETE) && machine.spec.approved {
-        (step.effect, step.machines) = (Effect::Wipe, vec![key.name.clone()]);
-        step.irreversible = Some("the wipe destroys the machine's local data".to_owned());
-    }
     if !machine.consents(ALLOW_DELETE) {
         let message = format!(
             "admission refuses to prune a machine without the annotation {ALLOW_DELETE}. Unless the machine is already gone, restore its manifest, and remove the machine with this command"
@@ -185,6 +184,8 @@ fn remove(forecast: &mut Forecast<'_>, key: &Key, machine: &TalosMachine) {
         forecast.advise(key, "", message, ichor("remove", &key.name));
         forecast.unknown(key, "whether the object in the cluster has that annotation. If it has, the sync wipes the machine");
     } else if machine.spec.approved {
+        (step.effect, step.machines) = (Effect::Wipe, vec![key.name.clone()]);
+        step.irreversible = Some("the wipe destroys the machine's local data".to_owned());
         let message = "the sync drains and wipes the machine. To check quorum, pods and local data before the merge".to_owned();
         forecast.advise(key, "", message, ichor("plan remove", &key.name));
         forecast.caveat(
@@ -198,17 +199,12 @@ fn remove(forecast: &mut Forecast<'_>, key: &Key, machine: &TalosMachine) {
 /// The input may lack some control planes, so this warns only if the earlier revision had enough.
 fn warn_of_count(forecast: &mut Forecast<'_>, key: &Key, machine: &TalosMachine) {
     let (review, name) = (forecast.review, &machine.spec.cluster_ref.name);
-    let counts = [&review.before, &review.after].map(|objects| {
-        let members = objects.machines.iter().filter(|(own, other)| {
-            own.namespace == key.namespace && other.spec.cluster_ref.name == *name
-        });
-        stable_count(members.map(|(_, other)| other))
-    });
-    let mut clusters = review.after.clusters.iter();
-    let declared = clusters
-        .find(|(own, _)| own.namespace == key.namespace && own.name == *name)
-        .and_then(|(_, own)| usize::try_from(own.spec.control_plane.count).ok());
-    if let (Some(declared), [before, left]) = (declared, counts)
+    let Some(cluster) = cluster_of(review, key, name) else {
+        return;
+    };
+    let [before, left] = [&review.before, &review.after]
+        .map(|objects| stable_count(members(objects, cluster).map(|(_, member)| member)));
+    if let Ok(declared) = usize::try_from(review.after.clusters[cluster].spec.control_plane.count)
         && machine.is_control_plane()
         && (left + 1..=before).contains(&declared)
     {

@@ -131,12 +131,7 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
         });
         if is_idle && forecast.predicts(cluster) && !members.is_empty() {
             let message = "the patch changes no running machine in the input. Its target matches none, or other patches set the same entries";
-            forecast.find(
-                Severity::Warning,
-                pair.key,
-                "/spec/target",
-                message.to_owned(),
-            );
+            forecast.find(Severity::Warning, pair.key, "/spec/target", message);
         }
     }
     for (index, outcome) in outcomes {
@@ -144,17 +139,9 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
     }
     if forecast.predicts(cluster) {
         for pair in pairs.iter().filter(|pair| pair.is_edited) {
-            let is_unusable = [&pair.new]
-                .into_iter()
-                .chain(&pair.old)
-                .any(|own| own.entries.is_err() && own.patch.spec.patch_from.is_none());
-            if members.is_empty()
-                || is_unusable
-                || pair
-                    .old
-                    .iter()
-                    .any(|old| old.patch.spec.patch_from.is_some())
-            {
+            let was_unusable = pair.old.iter().any(|old| old.entries.is_err());
+            let is_unusable = pair.new.entries.is_err() && pair.new.patch.spec.patch_from.is_none();
+            if members.is_empty() || was_unusable || is_unusable {
                 forecast.unknown(pair.key, "whether the change restarts or reboots machines, because the input lacks the machines or a readable patch");
             }
         }

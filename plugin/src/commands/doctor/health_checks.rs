@@ -10,6 +10,7 @@ use serde::de::IgnoredAny;
 use super::agent_may;
 use super::checks::{Access, Matches};
 use crate::client::percent::encode;
+use crate::client::resources::path_in;
 use crate::client::session::Session;
 use crate::ui::error::Error;
 
@@ -80,12 +81,8 @@ async fn matches(
     (api, resource): (&str, &str),
     namespace: Option<&str>,
 ) -> Result<Matches, Error> {
-    let scope = namespace.map(|name| format!("/namespaces/{}", encode(name)));
-    let path = format!(
-        "{api}{}/{}",
-        scope.as_deref().unwrap_or_default(),
-        encode(resource)
-    );
+    let namespace = namespace.map(encode);
+    let path = path_in(api, namespace.as_deref(), &encode(resource));
     let labels = encode(check.selector.as_deref().unwrap_or_default());
     let fields = check.name.as_ref().map(|n| format!("metadata.name={n}"));
     let fields = encode(&fields.unwrap_or_default());
@@ -104,10 +101,11 @@ async fn matches(
             break;
         }
     }
-    let Some(scope) = scope else {
+    let Some(namespace) = namespace else {
         return Ok(Matches::Empty);
     };
-    let found = session.get::<IgnoredAny>(&format!("/api/v1{scope}")).await;
+    let path = format!("/api/v1/namespaces/{namespace}");
+    let found = session.get::<IgnoredAny>(&path).await;
     Ok(if found.is_err_and(|error| error.is_not_found()) {
         Matches::NoNamespace
     } else {

@@ -11,10 +11,9 @@ use crate::ui::io::Io;
 use crate::ui::table::Table;
 
 pub async fn run(session: &Session, all: bool, io: &mut Io<'_>) -> Result<u8, Error> {
-    let namespace = (!all).then(|| session.namespace.clone());
-    let clusters = resources::clusters(session, namespace.as_deref(), None).await;
+    let namespace = (!all).then_some(session.namespace.as_str());
+    let clusters = resources::clusters(session, namespace, None).await?;
     let mut listed = Vec::new();
-    let clusters = clusters?;
     for cluster in &clusters {
         let mut rows = Box::pin(overrides::read(session, cluster)).await;
         let found = Box::pin(overrides::add_pull_requests(

@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use ichor_api::names::{self, AGENT_APP, AGENT_NAMESPACE};
 use ichor_diagnosis::Given;
-use ichor_k8s::json::text;
+use ichor_k8s::json::{items, text};
 use kube::api::LogParams;
 use serde_json::{Value, json};
 
@@ -36,7 +36,8 @@ pub(super) async fn parts(session: &Session, namespace: Option<&str>) -> Result<
         let content = list.map(|list| Content::Objects(list.into()));
         (format!("{name}.yaml"), content)
     };
-    let versions = Box::pin(versions(session)).await;
+    let versions = Box::pin(version::read(session)).await;
+    let versions = versions.map(|versions| Content::Objects(json!(versions)));
     let why = Box::pin(explanation(session, namespace)).await;
     let mut parts = vec![("versions.yaml".into(), versions), ("why.txt".into(), why)];
     for plural in [
@@ -60,10 +61,6 @@ pub(super) async fn parts(session: &Session, namespace: Option<&str>) -> Result<
     parts.push(objects("agent/pods", pods));
     parts.extend(logs.into_iter().flatten());
     Ok(parts)
-}
-
-async fn versions(session: &Session) -> Result<Content, Error> {
-    Ok(Content::Objects(json!(version::read(session).await?)))
 }
 
 async fn explanation(session: &Session, namespace: Option<&str>) -> Result<Content, Error> {
@@ -121,11 +118,9 @@ async fn pods(session: &Session) -> Result<Vec<Value>, Error> {
     let all = session.list::<Value>(&path, &query).await?;
     let summary = |pod: &Value| {
         let (container, status) = (&pod["spec"]["containers"][0], &pod["status"]);
-        let mut states = status["containerStatuses"].as_array().into_iter().flatten();
-        let none = Value::Null;
-        let state = states
+        let state = items(status, "/containerStatuses")
             .find(|state| state["name"] == container["name"])
-            .unwrap_or(&none);
+            .unwrap_or(&Value::Null);
         json!({
             "name": pod["metadata"]["name"], "nodeName": pod["spec"]["nodeName"],
             "phase": status["phase"], "conditions": status["conditions"],

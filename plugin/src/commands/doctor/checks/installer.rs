@@ -32,27 +32,16 @@ enum Installer<'a> {
 impl<'a> Installer<'a> {
     fn of(agent: &'a Deployment) -> Self {
         let annotation = |key: &str| agent.annotations().get(key).map(String::as_str);
+        let label = |key: &str| agent.labels().get(key).map(String::as_str);
         let flux = FluxKind::ALL.into_iter().find_map(|kind| {
-            let label = |key: &str| {
-                agent
-                    .labels()
-                    .get(&format!("{}/{key}", kind.label_prefix()))
-            };
-            Some(format!(
-                "the {} {}/{}",
-                kind.as_str(),
-                label("namespace")?,
-                label("name")?
-            ))
+            let namespace = label(&format!("{}/namespace", kind.label_prefix()))?;
+            let name = label(&format!("{}/name", kind.label_prefix()))?;
+            Some(format!("the {} {namespace}/{name}", kind.as_str()))
         });
         let tracked =
             annotation("argocd.argoproj.io/tracking-id").and_then(|id| id.split(':').next());
-        let labeled = agent
-            .labels()
-            .get("argocd.argoproj.io/instance")
-            .map(String::as_str);
         let argocd = tracked
-            .or(labeled)
+            .or(label("argocd.argoproj.io/instance"))
             .map(|name| format!("the Argo CD Application {name}"));
         let helm = annotation("meta.helm.sh/release-name")
             .zip(annotation("meta.helm.sh/release-namespace"));
@@ -60,7 +49,7 @@ impl<'a> Installer<'a> {
             Self::Git(owner)
         } else if let Some((release, namespace)) = helm {
             Self::Helm { release, namespace }
-        } else if let Some(name) = agent.labels().get("app.kubernetes.io/instance") {
+        } else if let Some(name) = label("app.kubernetes.io/instance") {
             // Argo CD 2 sets this label by default.
             Self::Git(format!("the Argo CD Application {name}"))
         } else if repository(agent) == RELEASED_IMAGE {

@@ -2,7 +2,7 @@
 
 use ichor_diagnosis::advice::{EDIT_THE_PATCH, talosctl};
 use ichor_diagnosis::age::Clock;
-use ichor_k8s::conditions::{node_condition, pod_condition};
+use ichor_k8s::conditions::{has_terminated, node_condition, pod_condition};
 use ichor_text::shell::Command;
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -19,9 +19,8 @@ fn of<'f>(found: &'f Found, app: &'f str) -> impl Iterator<Item = &'f Pod> {
     found.evidence.pods.iter().filter(move |pod| {
         let mut labels = pod.metadata.labels.iter().flatten();
         // A reboot leaves terminated pods behind, next to their replacements.
-        let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
         pod.metadata.deletion_timestamp.is_none()
-            && !matches!(phase, Some("Failed" | "Succeeded"))
+            && !has_terminated(pod)
             && labels.any(|(key, value)| key == "app.kubernetes.io/name" && value == app)
     })
 }
