@@ -53,8 +53,9 @@ async fn advise(
     group: &Group<'_>,
     format: &Format,
 ) -> Advice {
+    let general = advice::of(matter, group, format);
     if group.agents_silence(format.clock).is_some() {
-        return advice::of(matter, group, format);
+        return general;
     }
     if let Subject::Machine(machine) = matter.subject
         && matter.wait.reason == BlockedReason::LocalData
@@ -68,17 +69,13 @@ async fn advise(
         ))
         .await
     {
-        return advice::of(matter, group, format).after_evacuations(
-            &seen.evacuations,
-            group.cluster,
-            &format.given,
-        );
+        return general.after_evacuations(&seen.evacuations, group.cluster, &format.given);
     }
     let is_draining = (matches!(matter.subject, Subject::Machine(_))
         || blocking_pod(matter).is_some())
         && matter.wait.reason == BlockedReason::DrainFailed;
     if !is_draining || matter.is_held(group) {
-        return advice::of(matter, group, format);
+        return general;
     }
     match blocking_pod(matter) {
         Some(pod) => {
@@ -93,15 +90,10 @@ fn blocking_pod<'a>(matter: &Finding<'a>) -> Option<&'a DrainPodStatus> {
     let machine = match matter.subject {
         Subject::Machine(machine) => machine,
         Subject::Operation(operation) => {
-            let mut entries = operation.status.as_ref()?.machines.iter();
-            let is_subject =
-                |name: &str| name == matter.name || name_of(&operation.metadata) == matter.name;
-            return entries.find_map(|entry| {
-                entry
-                    .blocking_pod
-                    .as_ref()
-                    .filter(|_| is_subject(&entry.name))
-            });
+            let is_whole = name_of(&operation.metadata) == matter.name;
+            let entries = operation.entries().iter();
+            let mut concerned = entries.filter(|entry| is_whole || entry.name == matter.name);
+            return concerned.find_map(|entry| entry.blocking_pod.as_ref());
         }
         _ => return None,
     };

@@ -8,9 +8,9 @@ use ichor_api::names::CREDENTIALS;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_import::BaseAudit;
 use ichor_machine_config::yaml::{self, Node};
+use ichor_rules::credentials::{Purpose, is_for};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use kube::ResourceExt as _;
 use serde_json::Value;
 
 use crate::client::resources::{self, name_of, namespace_of};
@@ -81,11 +81,7 @@ pub async fn unusable(
     let Some(secret) = secret else {
         return Some(format!("Secret {name} does not exist"));
     };
-    if secret
-        .labels()
-        .get(CREDENTIALS)
-        .is_none_or(|purpose| purpose != "configuration")
-    {
+    if is_for(&secret, Purpose::Configuration).is_err() {
         return Some(format!(
             "Secret {name} lacks the label {CREDENTIALS}=configuration"
         ));

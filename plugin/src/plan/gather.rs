@@ -11,6 +11,7 @@ use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_diagnosis::advice::{self, Advice, Advisor};
 use ichor_diagnosis::{Group, findings};
 use ichor_fleet::requests;
+use ichor_k8s::conditions::is_cordoned;
 use ichor_k8s::kubevirt;
 use ichor_k8s::reader::{DirectReader, ReadError};
 use ichor_rules::Check;
@@ -525,16 +526,12 @@ async fn releasing_operator(session: &Session, pod: &Pod) -> Option<Operator> {
             (controller(&other) == controller(pod)).then(|| outline(other))
         }),
     );
-    let is_cordoned = node
-        .ok()
-        .flatten()
-        .and_then(|node| node.spec?.unschedulable)
-        == Some(true);
+    let had_chance = node.ok().flatten().is_some_and(|node| is_cordoned(&node));
     if operator == Operator::Longhorn && !last_replicas(session, pod).await.is_empty() {
         return None;
     }
     // KubeVirt reacts to the eviction itself.
-    let may_react = !is_cordoned || operator == Operator::KubeVirt;
+    let may_react = !had_chance || operator == Operator::KubeVirt;
     (may_react && operator.can_release(pod, &others.unwrap_or_default())).then_some(operator)
 }
 

@@ -196,7 +196,7 @@ fn safeguards(
     disruption: Disruption,
     facts: &Facts<'_>,
     cluster: &TalosCluster,
-    seen: &Seen,
+    seen: &Seen<'_>,
 ) -> Vec<Check> {
     let (machine, name) = (facts.machine, name_of(&facts.machine.metadata));
     let outages = facts
@@ -230,7 +230,7 @@ fn safeguards(
     let gathered = ichor_rules::Facts {
         cluster,
         machine,
-        target: seen.target(machine),
+        target: seen.target,
         symptoms: Symptoms {
             reverts_boot: facts.request.is_some() && is_reverting(machine),
             rolls_back: facts.request.is_some_and(|o| o.spec.rollback.is_some()),
@@ -340,17 +340,22 @@ pub fn local_data(machine: &TalosMachine, seen: &local_data::Seen) -> (Check, Ve
 }
 
 /// The etcd status that the agent reported, converted for the rules.
-struct Seen {
+struct Seen<'a> {
     etcd: LiveEtcd,
     /// Why the status is too stale to use, if it is.
     too_old: Option<String>,
     /// The age of the status, formatted as a message suffix.
     age: String,
-    unhealthy_long: BTreeSet<u64>,
+    target: Target<'a>,
 }
 
-impl Seen {
-    fn of(cluster: &TalosCluster, facts: &Facts<'_>) -> Self {
+impl<'a> Seen<'a> {
+    fn of(cluster: &TalosCluster, facts: &Facts<'a>) -> Self {
+        let mut target = Target {
+            machine: name_of(&facts.machine.metadata),
+            member_id: member_id_of(facts.machine),
+            unhealthy_long: false,
+        };
         let Some(status) = cluster.status.as_ref().and_then(|s| s.etcd.as_ref()) else {
             return Self {
                 etcd: LiveEtcd::NoList {
@@ -359,7 +364,7 @@ impl Seen {
                 },
                 too_old: Some("the agent has not reported the etcd status yet".to_owned()),
                 age: String::new(),
-                unhealthy_long: BTreeSet::new(),
+                target,
             };
         };
         let seconds = status
@@ -374,26 +379,17 @@ impl Seen {
             )),
             Some(_) => None,
         };
-        let unhealthy_long = status
+        target.unhealthy_long = status
             .members
             .iter()
             .filter(|m| has_failed(m, facts.clock.now))
             .filter_map(|m| names::parse_etcd_id(&m.id))
-            .collect();
+            .any(|id| Some(id) == target.member_id);
         Self {
             etcd: live(status, cluster, facts),
             too_old,
             age: seconds.map_or_else(String::new, |s| format!(" (as of {} ago)", human(s))),
-            unhealthy_long,
-        }
-    }
-
-    fn target<'m>(&self, machine: &'m TalosMachine) -> Target<'m> {
-        let member_id = member_id_of(machine);
-        Target {
-            machine: name_of(&machine.metadata),
-            member_id,
-            unhealthy_long: member_id.is_some_and(|id| self.unhealthy_long.contains(&id)),
+            target,
         }
     }
 }
@@ -474,8 +470,7 @@ fn quorum_lost(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -
         || (!voters.is_empty() && alive.count() <= voters.len() / 2)
 }
 
-fn live_etcd(mut check: Check, seen: &Seen, facts: &Facts<'_>) -> Check {
-    let target = seen.target(facts.machine);
+fn live_etcd(mut check: Check, seen: &Seen<'_>, facts: &Facts<'_>) -> Check {
     if let Some(why) = &seen.too_old {
         return Check::new(
             Rule::LiveEtcd,
@@ -484,21 +479,21 @@ fn live_etcd(mut check: Check, seen: &Seen, facts: &Facts<'_>) -> Check {
         );
     }
     if !facts.counted.target_counts()
-        && target.member_id.is_none()
+        && seen.target.member_id.is_none()
         && matches!(&seen.etcd, LiveEtcd::NoList { .. })
     {
         // etcd was never bootstrapped or the machine never joined, so etcd loses no member.
         return Check::new(
             Rule::LiveEtcd,
             Verdict::Proceed,
-            format!("{} has no etcd member{}", target.machine, seen.age),
+            format!("{} has no etcd member{}", seen.target.machine, seen.age),
         );
     }
     check.cause.message.push_str(&seen.age);
     check
 }
 
-fn transitioning(facts: &Facts<'_>, seen: &Seen) -> Check {
+fn transitioning(facts: &Facts<'_>, seen: &Seen<'_>) -> Check {
     let approved = count::stable_count(facts.machines);
     let members = match &seen.etcd {
         LiveEtcd::Listed(members) if seen.too_old.is_none() => Some(members),

@@ -203,7 +203,7 @@ fn eviction(
                 .join(", ");
             let detail = format!(
                 "covered by {} PodDisruptionBudgets ({names}); Kubernetes cannot evict a pod that has more than one",
-                budgets_of(pod, budgets).len()
+                covering.len()
             );
             (Some(names), detail)
         }

@@ -27,11 +27,6 @@ pub fn has_report(operation: &TalosOperation) -> bool {
     !message(operation).is_empty() && !is_starting(operation)
 }
 
-/// The operation's machine, or its cluster.
-fn subject(operation: &TalosOperation) -> &str {
-    single_machine(operation).unwrap_or(&operation.spec.cluster_ref.name)
-}
-
 /// Describes the state of the operation. A watch passes the same `display` for each frame.
 pub(crate) fn lines(
     display: &mut Display,
@@ -57,7 +52,7 @@ pub(crate) fn lines(
         let message = rollout::own_message(operation).map(|message| format!(": {message}"));
         escaped([format!(
             "{}: {} {}{}",
-            subject(operation),
+            single_machine(operation).unwrap_or(&operation.spec.cluster_ref.name),
             action(operation),
             state.to_lowercase(),
             message.unwrap_or_default()

@@ -41,6 +41,11 @@ impl Preview {
         }
         let extensions = self.extensions.as_deref();
         steps.extend(plan.hops.iter().map(|hop| step(hop, extensions, shown)));
+        let extent = format!(
+            "{}, with {}",
+            count(steps.len(), "step"),
+            count(self.reboots, "reboot")
+        );
         let mut lines = vec![if plan.talos_is_independent && self.holds.is_empty() {
             format!(
                 "The upgrade of {name} is blocked after its Talos patch release, which is installed first."
@@ -54,17 +59,9 @@ impl Preview {
         } else if !self.obstacles.is_empty() {
             format!("The upgrade of {name} cannot finish until these problems are fixed:")
         } else if !self.waits.is_empty() {
-            format!(
-                "The upgrade of {name} has {}, with {}, and cannot start yet:",
-                count(steps.len(), "step"),
-                count(self.reboots, "reboot")
-            )
+            format!("The upgrade of {name} has {extent}, and cannot start yet:")
         } else {
-            format!(
-                "{name} can be upgraded in {}, with {}.",
-                count(steps.len(), "step"),
-                count(self.reboots, "reboot")
-            )
+            format!("{name} can be upgraded in {extent}.")
         }];
         let is_new = |wait: &&Obstacle| {
             is_failure(wait) || self.obstacles.iter().all(|o| o.reason != wait.reason)
@@ -73,15 +70,11 @@ impl Preview {
             .obstacles
             .iter()
             .chain(self.waits.iter().filter(is_new));
+        let describe = |o: &Obstacle| format!("{}: {}", o.reason, o.message);
         for causes in [
-            plan.blockers
-                .iter()
-                .map(|b| format!("{}: {b}", b.reason))
-                .collect::<Vec<_>>(),
+            plan.blockers.iter().map(describe).collect::<Vec<_>>(),
             self.holds.clone(),
-            obstacles
-                .map(|o| format!("{}: {}", o.reason, o.message))
-                .collect::<Vec<_>>(),
+            obstacles.map(describe).collect::<Vec<_>>(),
         ] {
             lines.extend(causes.iter().take(shown).map(|cause| format!("  {cause}")));
             if let more @ 1.. = causes.len().saturating_sub(shown) {

@@ -73,12 +73,11 @@ async fn describe_drains(
     cluster: &TalosCluster,
     machines: &[TalosMachine],
 ) -> Result<(), Error> {
-    let by_name: BTreeMap<_, _> = machines.iter().map(|m| (name_of(&m.metadata), m)).collect();
     let drained = super::obstacles::rebooted(&preview.plan);
-    let policies: BTreeMap<_, _> = drained
+    let policies: BTreeMap<_, _> = machines
         .iter()
-        .filter_map(|name| {
-            let machine = by_name.get(name.as_str())?;
+        .filter(|machine| drained.contains(name_of(&machine.metadata)))
+        .filter_map(|machine| {
             Some((
                 machine.identity().node_name?,
                 DrainPolicy::new(&cluster.drain_options(machine)).ok()?,

@@ -1,7 +1,6 @@
 //! Builds the output of `status` for scripts.
 
 use ichor_api::cluster::{AbandonedRemoval, EtcdStatus, LockStatus, NotWiped, RoleCounts};
-use ichor_api::common::find_condition;
 use ichor_api::conditions::TRANSITIONING;
 use ichor_api::operation::OperationPhase;
 use ichor_api::restore::HeldWork;
@@ -87,8 +86,8 @@ pub fn report<'a>(groups: &'a [Group<'a>], clock: Clock) -> Report<'a> {
 }
 
 fn cluster_report<'a>(group: &'a Group<'a>, clock: Clock) -> ClusterReport<'a> {
-    let status = group.cluster.and_then(|c| c.status.as_ref());
-    let etcd = status.and_then(|s| s.etcd.as_ref());
+    let status = group.status();
+    let etcd = group.etcd();
     ClusterReport {
         name: group.name,
         namespace: group.namespace,
@@ -98,7 +97,7 @@ fn cluster_report<'a>(group: &'a Group<'a>, clock: Clock) -> ClusterReport<'a> {
         workers: role_counts(group, MachineRole::Worker),
         up_to_date: group.cluster.and_then(TalosCluster::up_to_date),
         upgrade: group.cluster.and_then(TalosCluster::upgrade_status),
-        transitioning: status.and_then(|s| find_condition(&s.conditions, TRANSITIONING)),
+        transitioning: group.cluster.and_then(|c| c.condition(TRANSITIONING)),
         lock: status.and_then(|s| s.lock.as_ref()),
         etcd,
         machines: group

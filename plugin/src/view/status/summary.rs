@@ -255,16 +255,8 @@ fn last(changes: &[Change<'_>], clock: Clock) -> String {
     let ended = changes.iter().filter(|Change { record, .. }| {
         record.type_ != ChangeType::Backup && record.result != Some(ChangeResult::Unknown)
     });
-    let ended = ended.filter_map(|change| Some((change.record.finished_at.as_ref()?, change)));
-    let Some((
-        end,
-        Change {
-            record: change,
-            state,
-            ..
-        },
-    )) = ended.max_by_key(|(end, _)| *end)
-    else {
+    let ended = ended.filter_map(|c| Some((c.record.finished_at.as_ref()?, &c.record, c.state)));
+    let Some((end, change, state)) = ended.max_by_key(|(end, ..)| *end) else {
         return "no change recorded".to_owned();
     };
     let machines = match (change.done, change.total) {
@@ -272,7 +264,7 @@ fn last(changes: &[Change<'_>], clock: Clock) -> String {
         (done, total) if done == total => format!(" on {total} machines"),
         (done, total) => format!(" on {done} of {total} machines"),
     };
-    let damage = (*state == State::NeedsAction).then_some("needs action");
+    let damage = (state == State::NeedsAction).then_some("needs action");
     let result = damage.or(exception(change));
     let result = result.map(|result| format!(" ({result})"));
     format!(
