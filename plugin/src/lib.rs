@@ -86,23 +86,19 @@ fn usage(error: &clap::Error, io: &mut Io<'_>) -> u8 {
         io.note(text);
         return exit::USAGE;
     }
-    let text = error.render();
-    let coloured = io.colour
-        && if error.use_stderr() {
-            io.err_is_terminal
+    let (rendered, colour) = (error.render(), io.colour);
+    let text = |is_terminal: bool| {
+        if colour && is_terminal {
+            rendered.ansi().to_string()
         } else {
-            io.out_is_terminal
-        };
-    let text = if coloured {
-        text.ansi().to_string()
-    } else {
-        text.to_string()
+            rendered.to_string()
+        }
     };
     if error.use_stderr() {
-        io.note(text.trim_end());
+        io.note(text(io.err_is_terminal).trim_end());
         exit::USAGE
     } else {
-        io.out(&text);
+        io.out(&text(io.out_is_terminal));
         exit::DONE
     }
 }

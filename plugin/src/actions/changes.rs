@@ -14,7 +14,7 @@ use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
-use crate::ui::error::Error;
+use crate::ui::error::{Error, ichor};
 
 /// Reads the objects of the session's namespace. A role that has only operations can still pause and resume them.
 pub async fn read(session: &Session) -> Result<Objects, Error> {
@@ -199,15 +199,9 @@ pub async fn only<'a>(
     }
     let mut lines = vec!["several changes match, so nothing was changed. Name one.".to_owned()];
     for change in &changes {
-        let (title, command) = (
-            printable(&title(&change.record)).into_owned(),
-            Command::new("kubectl ichor"),
-        );
+        let title = printable(&title(&change.record)).into_owned();
         lines.push(if applies(change) {
-            format!(
-                "{title}:\n  {}{here}",
-                command.words(verb).arg(change.argument())
-            )
+            format!("{title}:\n  {}{here}", ichor(verb, change.argument()))
         } else {
             format!("{title}: nothing to {verb}")
         });

@@ -3,7 +3,6 @@
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_gitops::tracking::TrackingDecision;
 use ichor_text::printable;
-use ichor_text::shell::Command;
 use serde_json::json;
 
 use crate::actions::audit;
@@ -63,10 +62,7 @@ pub async fn route(
         return Ok(Route::Override);
     }
     let verb = words(call.action()).command;
-    let command = Command::new("kubectl ichor")
-        .words(verb)
-        .arg(format_args!("tcl/{name}"))
-        .words("--override");
+    let command = ichor(verb, format_args!("tcl/{name}")).words("--override");
     Err(Error::refused(format!("cannot {verb} TalosCluster {name} ({}).", printable(&tracking.to_string()))).hint(format!("Set spec.rollout.paused to {paused} in Git. Or change the cluster now and open a pull request, which requires the RBAC verb override:"), command))
 }
 

@@ -10,7 +10,6 @@ use ichor_api::{ConditionStatus, TalosMachine, names};
 use ichor_diagnosis::advice::Advice;
 use ichor_rules::{Rule, Verdict};
 use ichor_text::printable;
-use ichor_text::shell::Command;
 
 use crate::actions::audit;
 use crate::actions::gated::{self};
@@ -145,7 +144,7 @@ impl<'a> Remove<'a> {
             Afterward::JoinsAgain => "replace",
             Afterward::Deleted => "remove",
         };
-        let mut command = Command::new("kubectl ichor").words(verb).arg(&self.name);
+        let mut command = ichor(verb, &self.name);
         let claims = [&self.args.accept_data_loss[..], claims].concat().join(",");
         if !claims.is_empty() {
             command = command.arg(format_args!("--accept-data-loss={claims}"));
@@ -360,20 +359,19 @@ impl<'a> Remove<'a> {
         // The write is conditional on the version just checked. A concurrent change causes a
         // conflict, and the check runs again.
         let machine = self.annotate(machine, &judge).await?;
+        let result = if machine.is_past_return() {
+            "cancellation requested"
+        } else if self.session.is_dry() {
+            "removal would be canceled"
+        } else {
+            "removal is being canceled"
+        };
+        self.report(&machine, CANCEL, result, io).await?;
         if machine.is_past_return() {
-            self.report(&machine, CANCEL, "cancellation requested", io)
-                .await?;
             io.note(&format!(
                 "The irreversible step {} has started, and its outcome is not known yet. If the step had no effect, the removal is canceled within minutes. Otherwise the removal continues.",
                 step(&machine)
             ));
-        } else {
-            let result = if self.session.is_dry() {
-                "removal would be canceled"
-            } else {
-                "removal is being canceled"
-            };
-            self.report(&machine, CANCEL, result, io).await?;
         }
         if is_in_git(self.session, &machine).await {
             io.note(&format!("{} is managed from Git. Close any pull request that deletes the machine, because merging it would restart the removal.", self.name));

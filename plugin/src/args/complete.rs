@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(3);
 thread_local! {
     // clap's completers are plain functions, so the connection flags and environment are stored
     // here while a completion runs.
-    static ASKED: RefCell<Option<(ConnectionFlags, Env)>> = const { RefCell::new(None) };
+    static ASKED: RefCell<(ConnectionFlags, Env)> = RefCell::default();
 }
 
 /// Stores the connection flags from an incomplete command line.
@@ -36,7 +36,7 @@ pub fn remember(root: clap::Command, line: &[OsString], env: &Env) {
         .ok()
         .and_then(|matches| ConnectionFlags::from_arg_matches(&matches).ok())
         .unwrap_or_default();
-    ASKED.with(|asked| *asked.borrow_mut() = Some((flags, env.clone())));
+    ASKED.set((flags, env.clone()));
 }
 
 /// Queries the API server. Returns nothing on failure, because completion must not print errors.
@@ -44,9 +44,7 @@ fn ask<F, T>(question: F) -> Vec<T>
 where
     F: AsyncFnOnce(&Session) -> Result<Vec<T>, Error>,
 {
-    let Some((flags, env)) = ASKED.with(|asked| asked.borrow().clone()) else {
-        return Vec::new();
-    };
+    let (flags, env) = ASKED.with_borrow(Clone::clone);
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -170,10 +168,7 @@ fn rollouts(current: &OsStr) -> Vec<CompletionCandidate> {
     let rollouts = operations
         .iter()
         .filter(|o| resources::is_active_rollout(o));
-    matching(
-        current,
-        rollouts.map(|o| CompletionCandidate::new(name_of(&o.metadata))),
-    )
+    matching(current, rollouts.map(|o| name_of(&o.metadata)))
 }
 
 /// Names of the namespaces.
@@ -184,9 +179,7 @@ pub fn complete_namespace(current: &OsStr) -> Vec<CompletionCandidate> {
 
 /// Names of the contexts. Does not contact the API server.
 pub fn complete_context(current: &OsStr) -> Vec<CompletionCandidate> {
-    let Some((flags, env)) = ASKED.with(|asked| asked.borrow().clone()) else {
-        return Vec::new();
-    };
+    let (flags, env) = ASKED.with_borrow(Clone::clone);
     matching(current, kubeconfig::context_names(&flags, &env))
 }
 

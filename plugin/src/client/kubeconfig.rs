@@ -31,30 +31,30 @@ fn bad(what: impl Into<String>, next: impl Into<String>) -> Error {
 
 /// The files that make up the kubeconfig: `--kubeconfig` alone, else the list in
 /// `KUBECONFIG`, else `~/.kube/config`.
-fn files(flags: &ConnectionFlags, env: &Env) -> (Vec<PathBuf>, bool) {
+fn files(flags: &ConnectionFlags, env: &Env) -> Vec<PathBuf> {
     if let Some(file) = &flags.kubeconfig {
-        return (vec![file.clone()], true);
+        return vec![file.clone()];
     }
     if let Some(list) = env.get("KUBECONFIG") {
         let files: Vec<PathBuf> = std::env::split_paths(list)
             .filter(|path| !path.as_os_str().is_empty())
             .collect();
         if !files.is_empty() {
-            return (files, false);
+            return files;
         }
     }
     let default = env.home().map(|home| home.join(".kube").join("config"));
-    (default.into_iter().collect(), false)
+    default.into_iter().collect()
 }
 
 fn load(flags: &ConnectionFlags, env: &Env) -> Result<Kubeconfig, Error> {
-    let (files, named) = files(flags, env);
+    let files = files(flags, env);
     let mut merged = Kubeconfig::default();
     let mut found = false;
     for file in &files {
         // Skip missing files in the list, as kubectl does. A file given on the command line must
         // exist.
-        if !named && !file.exists() {
+        if flags.kubeconfig.is_none() && !file.exists() {
             continue;
         }
         let read = Kubeconfig::read_from(file).map_err(|error| {
@@ -249,7 +249,6 @@ pub async fn resolve(
         .context
         .as_ref()
         .or(kubeconfig.current_context.as_ref());
-    let place = chosen.map(|name| format!("context {name}"));
     let context = context(&kubeconfig, flags, chosen)?;
     let cluster = cluster(&kubeconfig, flags, &context)?;
     let user = user(&kubeconfig, flags, &context)?;
@@ -277,8 +276,8 @@ pub async fn resolve(
     config.proxy_url = proxy.transpose()?;
     let namespace = flags.namespace.clone().or(named);
     config.default_namespace = namespace.unwrap_or_else(|| "default".to_owned());
-    let place = match (&flags.server, place) {
-        (None, Some(place)) => place,
+    let place = match (&flags.server, chosen) {
+        (None, Some(name)) => format!("context {name}"),
         _ => config.cluster_url.to_string(),
     };
     Ok(Resolved { config, place })
@@ -302,9 +301,7 @@ async fn build(cluster: Cluster, user: AuthInfo) -> Result<Config, Error> {
             context: Some(Context {
                 cluster: NAME.to_owned(),
                 user: Some(NAME.to_owned()),
-                namespace: None,
-                extensions: None,
-                other: BTreeMap::default(),
+                ..Context::default()
             }),
             other: BTreeMap::default(),
         }],

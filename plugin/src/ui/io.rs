@@ -95,8 +95,8 @@ pub struct Io<'a> {
     pub here: String,
     /// Printed before any other text.
     pub(crate) notes: Notes,
-    closed: bool,
-    lost: Option<std::io::Error>,
+    /// The error that has closed stdout.
+    failure: Option<std::io::Error>,
 }
 
 impl<'a> Io<'a> {
@@ -117,8 +117,7 @@ impl<'a> Io<'a> {
             printed_document: false,
             here: String::new(),
             notes: Notes::default(),
-            closed: false,
-            lost: None,
+            failure: None,
         }
     }
 
@@ -147,32 +146,28 @@ impl<'a> Io<'a> {
 
     /// Whether stdout has been closed, as with `… | head`. A watch then ends.
     pub fn closed(&self) -> bool {
-        self.closed
+        self.failure.is_some()
     }
 
     /// Writes to stdout. Does nothing once stdout is closed, because the command's work and exit
     /// code must not depend on the reader.
     pub fn out(&mut self, text: &str) {
         self.print_notes();
-        if self.closed {
+        if self.closed() {
             return;
         }
         let written = self
             .out
             .write_all(text.as_bytes())
             .and_then(|()| self.out.flush());
-        if let Err(error) = written {
-            self.closed = true;
-            if error.kind() != std::io::ErrorKind::BrokenPipe {
-                self.lost = Some(error);
-            }
-        }
+        self.failure = written.err();
     }
 
     /// The error that prevented writing to stdout, such as a full disk. A broken pipe does not
     /// count.
     pub fn lost(&self) -> Option<&std::io::Error> {
-        self.lost.as_ref()
+        let failure = self.failure.as_ref();
+        failure.filter(|error| error.kind() != std::io::ErrorKind::BrokenPipe)
     }
 
     /// Writes lines of results.

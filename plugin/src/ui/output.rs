@@ -30,12 +30,6 @@ fn unserializable(cause: impl std::fmt::Display) -> Error {
         .note("This is a bug in the plugin. Please report it.")
 }
 
-/// Prints `value` as one JSON or YAML document.
-fn document<T: Serialize>(io: &mut Io<'_>, output: Output, value: &T) -> Result<(), Error> {
-    print_serialized(io, output, &serialize(output, value)?);
-    Ok(())
-}
-
 /// The result of a command that was blocked or refused.
 #[derive(Serialize)]
 struct Blocked<'a> {
@@ -106,8 +100,7 @@ impl Io<'_> {
     /// Reserves stdout for documents, and also for names if the command `writes`.
     pub fn select_format(&mut self, output: Option<Output>, writes: bool) {
         self.output = output;
-        self.lines_to_stderr =
-            self.document_format().is_some() || (writes && output == Some(Output::Name));
+        self.lines_to_stderr = self.is_document() || (writes && output == Some(Output::Name));
     }
 
     /// Rejects a format that `command` does not support.
@@ -152,11 +145,9 @@ impl Io<'_> {
 
     /// Prints `manifest` as YAML, unless JSON is requested.
     pub fn manifest(&mut self, manifest: &impl Serialize) -> Result<(), Error> {
-        document(
-            self,
-            self.document_format().unwrap_or(Output::Yaml),
-            manifest,
-        )
+        let output = self.document_format().unwrap_or(Output::Yaml);
+        print_serialized(self, output, &serialize(output, manifest)?);
+        Ok(())
     }
 
     /// Whether `-o wide` requests more columns.
@@ -171,8 +162,10 @@ impl Io<'_> {
 
     /// Prints `value` if the format is JSON or YAML, and returns whether that is so.
     pub fn document(&mut self, value: &impl Serialize) -> Result<bool, Error> {
-        let form = self.document_format();
-        form.map_or(Ok(false), |form| document(self, form, value).map(|()| true))
+        if self.is_document() {
+            self.manifest(value)?;
+        }
+        Ok(self.is_document())
     }
 
     /// Prints `value` as a document, or else `lines`.

@@ -9,7 +9,7 @@ const NONE: &str = "<none>";
 /// A table in which each column is as wide as its widest cell.
 #[derive(Clone, Debug, Default)]
 pub struct Table {
-    headers: Vec<&'static str>,
+    headers: Vec<String>,
     rows: Vec<Vec<String>>,
 }
 
@@ -17,7 +17,7 @@ impl Table {
     /// An empty table with these headers.
     pub fn new(headers: impl IntoIterator<Item = &'static str>) -> Self {
         Self {
-            headers: headers.into_iter().collect(),
+            headers: headers.into_iter().map(str::to_owned).collect(),
             rows: Vec::new(),
         }
     }
@@ -63,7 +63,7 @@ impl Table {
             let others = self.headers.iter().zip(row).skip(columns);
             let others: Vec<_> = others
                 .filter(|(_, cell)| *cell != NONE)
-                .map(|(header, cell)| match *header {
+                .map(|(header, cell)| match header.as_str() {
                     "MESSAGE" | "DETAILS" => cell.clone(),
                     _ => format!("{}: {cell}", header.to_lowercase()),
                 })
@@ -88,7 +88,7 @@ impl Table {
 
     /// Removes the column `header` if all rows have the same value in it.
     pub fn omit_uniform(&mut self, header: &str) {
-        let Some(column) = self.headers.iter().position(|other| *other == header) else {
+        let Some(column) = self.headers.iter().position(|other| other == header) else {
             return;
         };
         let first = self.rows.first().and_then(|row| row.get(column));
@@ -119,9 +119,10 @@ impl Table {
                 *width = (*width).max(cell.chars().count());
             }
         }
-        let line = |cells: &mut dyn Iterator<Item = &str>| {
+        let rows = std::iter::once(&self.headers).chain(&self.rows);
+        let lines = rows.map(|cells| {
             let mut line = String::new();
-            for (column, (cell, width)) in cells.zip(&widths).take(columns).enumerate() {
+            for (column, (cell, width)) in cells.iter().zip(&widths).take(columns).enumerate() {
                 line.push_str(cell);
                 if column + 1 < columns {
                     line.extend(std::iter::repeat_n(' ', width - cell.chars().count()));
@@ -129,14 +130,8 @@ impl Table {
                 }
             }
             line
-        };
-        std::iter::once(line(&mut self.headers.iter().copied()))
-            .chain(
-                self.rows
-                    .iter()
-                    .map(|row| line(&mut row.iter().map(String::as_str))),
-            )
-            .collect()
+        });
+        lines.collect()
     }
 }
 
