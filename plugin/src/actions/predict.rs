@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ichor_api::machine::EntryState;
+use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_machine_config::data;
 use ichor_machine_config::network::firewall::{Closure, is_part as is_firewall, refusal};
@@ -173,19 +173,22 @@ impl Target<'_> {
             .collect()
     }
 
+    /// What the agent has recorded for `entry` on the machine.
+    fn records(&self, entry: &Entry) -> impl Iterator<Item = &ConfigurationEntry> {
+        let all = on_record(self.machine).iter();
+        all.filter(move |record| is_of(record, entry))
+    }
+
     fn is_current(&self, entry: &Entry, value: &str) -> bool {
-        on_record(self.machine)
-            .iter()
-            .any(|own| is_of(own, entry) && own.value == value && own.state == EntryState::Applied)
+        self.records(entry)
+            .any(|record| record.value == value && record.state == EntryState::Applied)
     }
 
     fn change(&self, proposed: &ParsedPatch, preview: &Preview) -> Change {
         let decisive = governing(&self.wanted, &preview.entry);
         let replacing = decisive.and_then(|(entry, (value, _))| {
-            let own = on_record(self.machine)
-                .iter()
-                .find(|own| is_of(own, entry))?;
-            Some(risk_of_replacing(own, Some(value), self.version))
+            let record = self.records(entry).next()?;
+            Some(risk_of_replacing(record, Some(value), self.version))
         });
         let risk = replacing
             .filter(|risk| risk.class == Class::Reboot && preview.risk.class != Class::Reboot);
@@ -214,11 +217,8 @@ impl Target<'_> {
     /// A note for each of Talos' defaults that returns in place of an adopted value.
     fn restored_defaults(&self, entry: &Entry) -> Vec<String> {
         let wanted = self.wanted.get(entry).map(|(value, _)| value.as_str());
-        let recorded = on_record(self.machine)
-            .iter()
-            .filter(|own| is_of(own, entry));
-        recorded
-            .flat_map(|own| defaults::restored(own, wanted))
+        self.records(entry)
+            .flat_map(|record| defaults::restored(record, wanted))
             .map(|(path, value)| {
                 format!("{path} returns to Talos' default {value}")
                     .trim_start()
@@ -236,13 +236,8 @@ impl Target<'_> {
         if preview.edit == Edit::Delete {
             notes.extend(data::removal_note(&preview.entry));
         }
-        let is_new = !on_record(self.machine).iter().any(|own| {
-            is_of(own, &preview.entry)
-                && own
-                    .adopted_by
-                    .iter()
-                    .any(|by| by == name_of(&proposed.patch.metadata))
-        });
+        let mut adopters = self.records(&preview.entry).flat_map(|r| &r.adopted_by);
+        let is_new = !adopters.any(|by| by == name_of(&proposed.patch.metadata));
         let inherited = left_behind(self.machine).filter(|left| {
             proposed.patch.spec.adopt && is_new && Entry::new(&left.map, &left.key) == preview.entry
         });

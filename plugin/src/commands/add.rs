@@ -9,6 +9,7 @@ use futures::future::OptionFuture;
 use ichor_api::conditions::READY;
 use ichor_api::machine::ClusterReference;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosMachineSpec};
+use ichor_k8s::conditions::node_condition;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
@@ -98,11 +99,10 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
     let machine = machine(args, &cluster, node_name.cloned(), &session.namespace);
     validate::locally(&machine)?;
     let has_name = |node: &Node| node.metadata.name == machine.spec.node_name;
-    let needs_configuration = match (&nodes, running) {
-        _ if !configures => Some(false),
-        (_, Some(_)) => Some(false),
+    let needs_configuration = match &nodes {
+        _ if !configures || running.is_some() => Some(false),
         // A Node with that name may run at an address that its status does not list.
-        (Some(nodes), None) if !nodes.iter().any(has_name) => Some(true),
+        Some(nodes) if !nodes.iter().any(has_name) => Some(true),
         _ => None,
     };
     let this = Add {
@@ -162,17 +162,11 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
 /// The name of the Node that runs at `address`.
 fn running_node<'n>(nodes: &'n [Node], address: &str) -> Option<&'n String> {
     let running = nodes.iter().find(|node| {
-        let Some(status) = &node.status else {
-            return false;
-        };
+        let statuses = node.status.iter();
+        let mut addresses = statuses.flat_map(|status| status.addresses.iter().flatten());
         // A failed machine's Node can outlast its address.
-        let mut conditions = status.conditions.iter().flatten();
-        status
-            .addresses
-            .iter()
-            .flatten()
-            .any(|a| a.address == address)
-            && !conditions.any(|c| c.type_ == READY && c.status == "Unknown")
+        addresses.any(|a| a.address == address)
+            && node_condition(node, READY).is_none_or(|ready| ready.status != "Unknown")
     });
     running?.metadata.name.as_ref()
 }

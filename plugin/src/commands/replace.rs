@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ichor_api::TalosMachine;
-use ichor_api::conditions::{JOINING, MachineReadyReason, READY};
+use ichor_api::conditions::{JOINING, MachineReadyReason};
 use ichor_rules::{Rule, Verdict};
 use ichor_text::printable;
 
@@ -291,9 +291,7 @@ async fn wipe(
         watch: true,
         // The agent reports the wait for a failed member, which needs no other control plane.
         before_replacement: args.wipe.queue
-            && machine
-                .condition(READY)
-                .is_some_and(|ready| ready.reason == MachineReadyReason::EtcdUnhealthy),
+            && machine.ready_reason() == Some(MachineReadyReason::EtcdUnhealthy),
         ..args
             .wipe
             .request(vec![name.to_owned()], Afterward::JoinsAgain)

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::config::plan;
 use crate::client::resources::name_of;
-use crate::git::Commit;
+use crate::git::{Change, Commit};
 use crate::ui::format::escaped;
 
 /// The fields that `undo -o json` adds to the record of a change.
@@ -43,27 +43,19 @@ impl Report {
     pub fn of_upgrade(
         change: Option<&ChangeRecord>,
         undo: Undo,
-        spec: SpecEdit,
+        fields: &[Change],
+        following: Vec<String>,
         canceled: Vec<String>,
     ) -> Self {
-        let versions = spec
-            .versions
-            .iter()
-            .map(|(own, version)| (format!("{}.version", own.key()), version.to_string().into()));
-        let installers = spec
-            .installers
-            .as_ref()
-            .map(|all| ("upgrades.installers".to_owned(), serde_json::json!(all)));
-        let pins =
-            (spec.pins.as_ref()).map(|all| ("talos.pins".to_owned(), serde_json::json!(all)));
+        let below_spec = |field: &Change| (field.path[1..].join("."), field.value.clone());
         Self {
             change: change.filter(|own| !own.name.is_empty()).cloned(),
             talos: undo.talos,
             kubernetes: undo.kubernetes,
             staying: undo.staying,
             canceled,
-            spec: versions.chain(installers).chain(pins).collect(),
-            following: spec.following,
+            spec: fields.iter().map(below_spec).collect(),
+            following,
             ..Self::default()
         }
     }

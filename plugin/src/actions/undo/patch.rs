@@ -8,9 +8,9 @@ use ichor_api::{TalosConfigPatch, TalosConfigPatchSpec, names};
 use ichor_diagnosis::advice::is_unedited;
 use ichor_machine_config::{ParsedPatch, Sensitivity, on_record};
 use ichor_text::{abridged, printable};
+use kube::ResourceExt as _;
 use serde_json::Value;
 
-use self::source::Found;
 use super::select::Chosen;
 use super::{Done, Options, Scene};
 use crate::actions::patch;
@@ -99,14 +99,15 @@ pub async fn run(
         Some(found) if found.past.after.is_none() => {
             Box::pin(run.restore_deleted(found, io)).await?
         }
-        _ => Box::pin(run.write(found.as_ref(), io)).await?,
+        Some(found) if run.live.is_none() => Box::pin(run.propose_deletion(found, io)).await?,
+        _ => Box::pin(run.write(past, io)).await?,
     };
     done.report = report;
     if session.dry_run == DryRun::Client {
         "Nothing was changed (dry run).".clone_into(&mut done.notice);
         io.out_lines([&done.notice]);
     }
-    if done.code == exit::DONE && !session.is_dry() {
+    if done.code == exit::DONE && session.follows() {
         done.code = Box::pin(run.follow(past, io)).await?;
     }
     Ok(done)
@@ -370,9 +371,8 @@ impl Run<'_> {
     }
 
     /// Restores an edited patch, or deletes a new one.
-    async fn write(&self, found: Option<&Found>, io: &mut Io<'_>) -> Result<Done, Error> {
+    async fn write(&self, past: Option<&Past>, io: &mut Io<'_>) -> Result<Done, Error> {
         let session = self.session;
-        let past = found.map(|found| &found.past);
         let before = past.and_then(|past| past.before.as_ref());
         let restore = past.map(|past| Work::Restore(past.earlier.clone()));
         let call = before
@@ -383,12 +383,6 @@ impl Run<'_> {
         let summary = past
             .map(|past| format!("Undo commit {}", past.commit.id))
             .unwrap_or_default();
-        if self.live.is_none() {
-            return match found {
-                Some(found) => Box::pin(self.propose_deletion(found, io)).await,
-                None => Ok(Done::default()),
-            };
-        }
         let start = Box::pin(self.start(io)).await?;
         let confirmed = session.with_consent();
         let write = GatedWrite {
@@ -436,9 +430,6 @@ impl Run<'_> {
     }
 
     async fn follow(&self, past: Option<&Past>, io: &mut Io<'_>) -> Result<u8, Error> {
-        if !self.session.watch {
-            return Ok(exit::DONE);
-        }
         let before = past.and_then(|past| past.before.as_ref());
         let live = self
             .live
@@ -465,12 +456,9 @@ impl Run<'_> {
 
     /// Whether `undo --override` has created the patch, and no sync has changed it since.
     fn is_recreated(&self) -> bool {
-        let mut annotations = self
-            .live
-            .filter(|own| is_unedited(own))
-            .into_iter()
-            .flat_map(|own| &own.metadata.annotations);
-        annotations.any(|own| own.contains_key(names::UNDOES))
+        self.live.is_some_and(|patch| {
+            is_unedited(patch) && patch.annotations().contains_key(names::UNDOES)
+        })
     }
 }
 

@@ -14,7 +14,7 @@ use ichor_text::printable;
 use ichor_text::shell::Command;
 use ichor_upgrade::undo::{Refusal, Return, SpecEdit, Subject, Undo, plan};
 
-use self::requests::Requests;
+use self::requests::{Request, Requests};
 use super::select::{Chosen, previous};
 use super::{Done, Options, Scene};
 use crate::actions::rollback::{self, Ignored};
@@ -62,14 +62,11 @@ pub async fn run(
     let spec = run.spec(&mut undo)?;
     let (mut requests, changes) = (Requests::new(scene, &undo, change), fields(&spec));
     let summary = format!("Undo {}", chosen.title());
-    let base = spec
-        .installers
-        .as_ref()
-        .map(|_| installers(scene.cluster.installers()));
-    let base = base.or(spec
-        .pins
-        .as_ref()
-        .map(|_| pins(&scene.cluster.spec.talos.pins)));
+    let base = match (&spec.installers, &spec.pins) {
+        (Some(_), _) => Some(installers(scene.cluster.installers())),
+        (None, Some(_)) => Some(pins(&scene.cluster.spec.talos.pins)),
+        (None, None) => None,
+    };
     let (confirmed, fields, base) = (session.with_consent(), &changes[..], base.as_ref());
     let write = GatedWrite {
         summary: &summary,
@@ -143,7 +140,7 @@ pub async fn run(
         }
         Box::pin(run.report(requests, &mut done, io)).await?;
     }
-    done.report = Report::of_upgrade(change, undo, spec, canceled);
+    done.report = Report::of_upgrade(change, undo, &changes, spec.following, canceled);
     Ok(done)
 }
 
@@ -325,18 +322,12 @@ impl Run<'_> {
                 return Ok(requests.canceled.iter().all(is_gone).then_some(()));
             }
             let cluster = resources::cluster(session, self.scene.name()).await?;
-            let recorded = || {
-                cluster
-                    .upgrade_history()
-                    .iter()
-                    .map(|record| Some(&record.uid))
+            let is_recorded = |request: &Request| {
+                let mut history = cluster.upgrade_history().iter();
+                history.any(|record| Some(&record.uid) == request.operation.metadata.uid.as_ref())
             };
-            let mut all = requests
-                .returns
-                .iter()
-                .map(|own| own.operation.metadata.uid.as_ref());
             Ok(
-                (cluster.status.is_none() || all.all(|uid| recorded().any(|own| own == uid)))
+                (cluster.status.is_none() || requests.returns.iter().all(is_recorded))
                     .then_some(()),
             )
         };

@@ -88,8 +88,7 @@ pub async fn run(session: &Session, args: &AddPatchArgs, io: &mut Io<'_>) -> Res
         let stored = patch::parse(stored, std::slice::from_ref(&cluster));
         predict(&mut report, vec![proposed], stored, &machines);
         io.out_lines(report.lines(session.format(io).width));
-        let groups = report.patches.iter().flat_map(|patch| &patch.groups);
-        let mut changes = groups.flat_map(|group| &group.changes).peekable();
+        let mut changes = report.changes().peekable();
         let is_idle = |action| matches!(action, Action::Overridden | Action::Unchanged);
         if changes.peek().is_some() && changes.all(|change| is_idle(change.action)) {
             io.note("Other patches already set these values, so nothing was added.");

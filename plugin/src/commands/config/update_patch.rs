@@ -206,20 +206,14 @@ impl Update<'_> {
         let draft = Draft::new(self.session, name)?;
         let mut edit = Edit {
             shown: content::editable(&object),
-            live: content::text_of(&object).to_owned(),
             object,
             rejected: None,
         };
         loop {
             let outcome = self.round(&mut edit, &draft, io).await;
-            match outcome {
-                Ok(None) => {}
-                Ok(Some(code)) => return Ok(code),
-                Err(error) => {
-                    // The editor failed or its file could not be read. Keep the user's edits.
-                    edit.keep(&draft, io);
-                    return Err(error);
-                }
+            // If the editor failed or its file could not be read, keep the user's edits.
+            if let Some(code) = outcome.inspect_err(|_| edit.keep(&draft, io))? {
+                return Ok(code);
             }
         }
     }
@@ -245,20 +239,21 @@ impl Update<'_> {
         if edited == edit.shown {
             return Ok(Some(edit.cancelled("no changes made", draft, io)));
         }
+        let live = content::text_of(&edit.object);
         let spec = serde_json::from_value(edit.object["spec"].clone());
         let consent = spec.map(|spec| Consent::of(&spec)).unwrap_or_default();
         let content = match Content::read(edited.as_bytes(), &consent).and_then(|content| {
             content.fits(&edit.object)?;
             Ok(content)
         }) {
-            Ok(content) => content.made_from(&edit.live),
+            Ok(content) => content.made_from(live),
             Err(wrong) => {
                 io.note(&format!("error: the edited patch is invalid: {wrong}"));
                 edit.comes_back(edited, wrong.to_string());
                 return Ok(None);
             }
         };
-        if content.text == edit.live {
+        if content.text == live {
             // Only the formatting changed, so there is nothing to write.
             return Ok(Some(edit.cancelled("no changes made", draft, io)));
         }
@@ -285,9 +280,8 @@ impl Update<'_> {
 
 /// The state of an editing session.
 struct Edit {
+    /// The patch when the editor first opened.
     object: Value,
-    /// The patch's text when the editor first opened.
-    live: String,
     /// The text that the editor opens with, excluding the comment header.
     shown: String,
     /// Why that text was rejected, if the user wrote it.

@@ -186,7 +186,7 @@ impl Patch {
 }
 
 impl Report {
-    fn changes(&self) -> impl Iterator<Item = &Change> {
+    pub fn changes(&self) -> impl Iterator<Item = &Change> {
         let groups = self.patches.iter().flat_map(|patch| &patch.groups);
         groups.flat_map(|group| &group.changes)
     }

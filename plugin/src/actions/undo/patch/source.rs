@@ -65,17 +65,15 @@ impl Run<'_> {
                 let past = checkout
                     .last_change(&sources, &object, &synced(&gathered.owner))
                     .await?;
-                Ok::<_, git::Error>((checkout, past))
+                Ok::<_, git::Error>(Found {
+                    checkout,
+                    sources,
+                    object,
+                    past,
+                })
             };
             match Box::pin(found).await {
-                Ok((checkout, past)) => {
-                    return Ok(Some(Found {
-                        checkout,
-                        sources,
-                        object,
-                        past,
-                    }));
-                }
+                Ok(found) => return Ok(Some(found)),
                 Err(error) => failure = failure.or(Some(error)),
             }
         }

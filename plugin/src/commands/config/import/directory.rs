@@ -1,6 +1,5 @@
 //! Lays out the result of `config import --output-dir` as a Kustomize directory.
 
-use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use ichor_api::cluster::Mode;
@@ -15,6 +14,7 @@ use super::existing::Existing;
 use super::{ImportArgs, list, to_yaml};
 use crate::actions::declare::{cluster_spec, machine_spec, namespace, object};
 use crate::commands::config::files::failure;
+use crate::plan::grouped;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
 
@@ -64,16 +64,11 @@ impl<'a> Directory<'a> {
                 )));
             }
         }
-        let namespace = namespace.unwrap_or(CLUSTERS_NAMESPACE);
-        let (prefix, existing) = (
-            args.prefix.as_deref().unwrap_or_default(),
-            Existing::read(path)?,
-        );
         Ok(Some(Self {
             path,
-            namespace,
-            prefix,
-            existing,
+            namespace: namespace.unwrap_or(CLUSTERS_NAMESPACE),
+            prefix: args.prefix.as_deref().unwrap_or_default(),
+            existing: Existing::read(path)?,
         }))
     }
 
@@ -116,15 +111,8 @@ impl<'a> Directory<'a> {
                 files.push(("machines.yaml".to_owned(), to_yaml(&machines)?));
             }
         }
-        let mut seen = BTreeSet::new();
-        for source in manifests
-            .sources
-            .iter()
-            .filter(|source| seen.insert(*source))
-        {
-            let all = manifests.sources.iter().zip(&manifests.patches);
-            let patches = all.filter(|(other, _)| *other == source);
-            let patches: Vec<_> = patches.map(|(_, patch)| patch.clone()).collect();
+        let all = manifests.patches.iter().cloned();
+        for (source, patches) in grouped(manifests.sources.iter().zip(all)) {
             let is_free = |name: &String| {
                 files.iter().all(|(other, _)| other != name)
                     && !(self.existing.is_some() && self.path.join(name).exists())
@@ -146,18 +134,16 @@ impl<'a> Directory<'a> {
             files.push((name, format!("{comment}\n{}", to_yaml(&patches)?)));
         }
         let resources: Vec<_> = files.iter().map(|(name, _)| name).collect();
-        let kustomization = json!({
-            "apiVersion": "kustomize.config.k8s.io/v1beta1", "kind": "Kustomization",
-            "namespace": self.namespace, "resources": resources,
-        });
-        let replaced = existing.map(|old| {
-            old.listing(&resources)
-                .map(|text| (old.kustomization.clone(), text))
-        });
-        let replaced = replaced.transpose()?;
-        if replaced.is_none() {
+        let replaced = if let Some(old) = existing {
+            Some((old.kustomization.clone(), old.listing(&resources)?))
+        } else {
+            let kustomization = json!({
+                "apiVersion": "kustomize.config.k8s.io/v1beta1", "kind": "Kustomization",
+                "namespace": self.namespace, "resources": resources,
+            });
             files.push(("kustomization.yaml".to_owned(), to_yaml(&[kustomization])?));
-        }
+            None
+        };
         let placed = files
             .into_iter()
             .map(|(name, text)| (self.path.join(name), text));
