@@ -15,7 +15,7 @@ for tool in shellcheck go gofmt; do
   command -v "$tool" >/dev/null || { echo "error: $tool is not installed, and make lint needs it" >&2; exit 1; }
 done
 
-find . -path ./target -prune -o -name '*.sh' -exec shellcheck --external-sources .ci/run {} +
+find . \( -path ./target -o -path ./.git \) -prune -o -name '*.sh' -exec shellcheck --external-sources .ci/run {} +
 
 unformatted=$(gofmt -l tests)
 [ -z "$unformatted" ] || { echo "error: Go files are not formatted. Run: gofmt -w ${unformatted//$'\n'/ }" >&2; exit 1; }
