@@ -60,7 +60,7 @@ impl Remove<'_> {
                 };
                 let question = format!("{what} {fate}.{then}");
                 self.confirm(io, &question, &self.name)?;
-                self.direct(machine, io).await
+                Box::pin(self.direct(machine, io)).await
             }
             WritePlan::Refused { message, .. } => {
                 let refused = Err(run.refused(message));
@@ -151,19 +151,15 @@ impl Remove<'_> {
         let gated = self.gated();
         let mut run = Run::begin(&gated).await?;
         run.identify().await;
-        let ended = match run.plan().await {
-            WritePlan::Override { then } => {
-                let mut interrupt = std::pin::pin!(interrupt::pressed());
-                // The deletion has already been requested, so there is nothing to write.
-                let nothing = std::future::ready(Ok(()));
-                Box::pin(run.over(&then, interrupt.as_mut(), nothing)).await
-            }
+        let WritePlan::Override { then } = run.plan().await else {
             // The machine is not managed from Git, so there is nothing to propose.
-            _ => {
-                io.document(&run.written(Written::Already).record)?;
-                return Ok(exit::DONE);
-            }
+            io.document(&run.written(Written::Already).record)?;
+            return Ok(exit::DONE);
         };
+        let mut interrupt = std::pin::pin!(interrupt::pressed());
+        // The deletion has already been requested, so there is nothing to write.
+        let nothing = std::future::ready(Ok(()));
+        let ended = Box::pin(run.over(&then, interrupt.as_mut(), nothing)).await;
         gated.show(&ended, io)
     }
 }
