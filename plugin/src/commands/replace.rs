@@ -89,11 +89,13 @@ pub async fn run(session: &Session, args: &ReplaceArgs, io: &mut Io<'_>) -> Resu
         exit::REFUSED => output::blocked(io, &Error::refused(stopped)),
         _ => {}
     }
-    if code == exit::DONE && is_ready(&resources::machine(session, new_name).await?) {
-        Box::pin(patches::wait(session, new_name, None, io)).await?;
-    }
     if code == exit::DONE {
-        let new = resources::machine(session, new_name).await?;
+        let mut new = resources::machine(session, new_name).await?;
+        if is_ready(&new) {
+            Box::pin(patches::wait(session, new_name, None, io)).await?;
+            // The replacement has finished, even if this read fails.
+            new = resources::machine(session, new_name).await.unwrap_or(new);
+        }
         let state = if is_ready(&new) {
             "is Ready"
         } else {

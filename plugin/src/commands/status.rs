@@ -4,6 +4,7 @@ pub mod machine;
 pub mod operation;
 
 use clap::Args;
+use futures::future::OptionFuture;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosHistory, TalosMachine, TalosOperation};
 
 use crate::actions::patch;
@@ -55,11 +56,11 @@ pub async fn run(session: &Session, args: &StatusArgs, io: &mut Io<'_>) -> Resul
     }
     // List concurrently, so that the command takes one round trip.
     let (histories, objects) = tokio::join!(
-        histories(session, namespace, only),
+        OptionFuture::from(io.for_text(histories(session, namespace, only))),
         Objects::read(session, namespace, only),
     );
     let objects = Objects {
-        histories,
+        histories: histories.unwrap_or_default(),
         ..objects?
     };
     let groups = objects.groups(only);
@@ -153,8 +154,12 @@ async fn watch(
 ) -> Result<u8, Error> {
     // The shipped roles can get the Lease, but not watch it.
     let (wide, mut objects) = (io.is_wide(), Objects::default());
+    let read_histories = io.for_text(|| histories(session, namespace, only));
     let unwatched = async || {
-        let histories = histories(session, namespace, only);
+        let histories = async {
+            let read = OptionFuture::from(read_histories.map(|read| read()));
+            read.await.unwrap_or_default()
+        };
         tokio::join!(resources::leaderless_since(session), histories)
     };
     let keep = |objects: &mut Objects, read| (objects.leaderless_since, objects.histories) = read;

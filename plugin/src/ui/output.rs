@@ -160,6 +160,11 @@ impl Io<'_> {
         self.output.is_none() || self.is_wide()
     }
 
+    /// Drops a `read` that only text needs, unless the format is text.
+    pub fn for_text<T>(&self, read: T) -> Option<T> {
+        self.is_text().then_some(read)
+    }
+
     /// Prints `value` if the format is JSON or YAML, and returns whether that is so.
     pub fn document(&mut self, value: &impl Serialize) -> Result<bool, Error> {
         if self.is_document() {

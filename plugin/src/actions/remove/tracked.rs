@@ -4,7 +4,6 @@
 use ichor_api::TalosMachine;
 
 use super::{Afterward, Remove};
-use crate::actions::audit;
 use crate::actions::update::replaced;
 use crate::actions::write::Call;
 use crate::actions::write::failure;
@@ -32,15 +31,12 @@ impl Remove<'_> {
         confirmed: bool,
         io: &mut Io<'_>,
     ) -> Result<u8, Error> {
-        let mut run = Run::begin(&gated).await?;
+        let mut run = Box::pin(Run::identified(&gated)).await?;
         let uid = run.gathered.object["metadata"]["uid"].as_str();
         if uid != machine.metadata.uid.as_deref() {
             return Err(replaced("TalosMachine", &self.name));
         }
         let plan = Box::pin(run.plan()).await;
-        if !matches!(plan, WritePlan::Direct) {
-            run.identify().await;
-        }
         let what = format!(
             "The {} {} in cluster {} ({})",
             machine.spec.role, self.name, machine.spec.cluster_ref.name, self.session.place
@@ -60,7 +56,7 @@ impl Remove<'_> {
                 };
                 let question = format!("{what} {fate}.{then}");
                 self.confirm(io, &question, &self.name)?;
-                Box::pin(self.direct(machine, io)).await
+                Box::pin(self.direct(machine, &run, io)).await
             }
             WritePlan::Refused { message, .. } => {
                 let refused = Err(run.refused(message));
@@ -105,10 +101,14 @@ impl Remove<'_> {
     }
 
     /// Removes a machine that is not managed from Git.
-    async fn direct(&self, machine: TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
+    async fn direct(
+        &self,
+        machine: TalosMachine,
+        run: &Run<'_>,
+        io: &mut Io<'_>,
+    ) -> Result<u8, Error> {
         let machine = self.mark_and_delete(machine, io).await?;
-        let action = ACTION.audit(false);
-        let record = audit::record(self.session, &action, ACTION.kind(), &self.name);
+        let record = std::future::ready(run.written(Written::Direct).record);
         if !io.result(record, [&machine]).await? {
             let result = match (self.session.is_dry(), self.args.queue) {
                 (true, _) => "would be removed",
@@ -149,8 +149,7 @@ impl Remove<'_> {
     /// request failed after an override, or if the TalosMachine was deleted by other means.
     pub(super) async fn propose_again(&self, io: &mut Io<'_>) -> Result<u8, Error> {
         let gated = self.gated();
-        let mut run = Run::begin(&gated).await?;
-        run.identify().await;
+        let mut run = Box::pin(Run::identified(&gated)).await?;
         let WritePlan::Override { then } = run.plan().await else {
             // The machine is not managed from Git, so there is nothing to propose.
             io.document(&run.written(Written::Already).record)?;

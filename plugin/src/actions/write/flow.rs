@@ -75,8 +75,7 @@ impl<'a> GatedWrite<'a> {
         io: &mut Io<'_>,
         mut interrupt: Interrupt<'_>,
     ) -> Result<Finished, Box<Failed>> {
-        let (run, actor) = tokio::join!(Run::begin(self), access::actor(self.session));
-        let mut run = Run { actor, ..run? };
+        let mut run = Box::pin(Run::identified(self)).await?;
         run.check_permissions().await?;
         if run.warn_of_imminent_revert(io) && self.may_ask(io) {
             let question = "Pause the sync in another terminal first. Continue with the override?";
@@ -209,9 +208,10 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Looks up the caller's username. A failure is ignored, so that it cannot block an emergency.
-    pub async fn identify(&mut self) {
-        self.actor = access::actor(self.gated.session).await;
+    /// Like [`Self::begin`], with the caller's username. An unknown name cannot block an emergency.
+    pub async fn identified(gated: &'a GatedWrite<'a>) -> Result<Self, Error> {
+        let (run, actor) = tokio::join!(Self::begin(gated), access::actor(gated.session));
+        Ok(Self { actor, ..run? })
     }
 
     async fn carry_out(&mut self, interrupt: Interrupt<'_>) -> Result<Finished, Box<Failed>> {
