@@ -5,7 +5,7 @@ use ichor_machine_config::patch_text::limits::Limit;
 use ichor_test_env::patches::{apply, delete, from_secret, patch, patches, until, until_unpatched};
 use ichor_test_env::{SOON, TestEnv, denied, with_env};
 use kube::api::PostParams;
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use rustix::process::{Pid, Resource, Rlimit, prlimit, setpriority_pgrp};
 use serde_json::{Value, json};
 
 use crate::beds;
@@ -146,6 +146,10 @@ fn the_agent_survives_oversized_patches_within_its_memory_limit() {
         env.patch_cluster(json!({"spec": {"configuration": {"settle": "1s"}}}))
             .await;
         let pid = cap_memory(env).await;
+        // A review has three seconds, and the other clusters could take most of the CPU meanwhile.
+        if let Err(error) = setpriority_pgrp(Pid::from_raw(pid), -10) {
+            println!("the agent keeps its priority: {error}");
+        }
         for (name, text, limit) in &inputs {
             let created = patches(env)
                 .create(&PostParams::default(), &patch(name, "worker", text))
