@@ -100,7 +100,7 @@ pub async fn run_until(
             start: start.as_ref().filter(|_| is_last),
             ..GatedWrite::new(session, call, name)
         };
-        let mut ended = write.perform_until(io, interrupt.as_mut()).await?;
+        let mut ended = write.perform_until(None, io, interrupt.as_mut()).await?;
         if let Some(record) = &ended.written
             && action == Action::Approve
             && fingerprint.is_none()
@@ -125,7 +125,7 @@ pub async fn run_until(
                     overridden,
                     ..GatedWrite::new(session, call, name)
                 };
-                ended = write.perform_until(io, interrupt.as_mut()).await?;
+                ended = write.perform_until(None, io, interrupt.as_mut()).await?;
             }
         }
         if code == exit::DONE {

@@ -6,18 +6,19 @@ use ichor_api::pin::Pin;
 use ichor_api::upgrade::Component;
 use ichor_api::upgrade::InstallerChoice;
 
-use crate::actions::write::flow::GatedWrite;
+use crate::actions::write::flow::{GatedWrite, Run};
 use crate::client::consent::Consent;
 use crate::git::Change;
 use crate::plan::upgrade::Preview;
 use crate::plan::write::Action;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
-use crate::ui::output;
+use crate::ui::{interrupt, output};
 
 /// Shows the plan, asks for confirmation and writes. `preview` is `None` if nothing changes.
 pub async fn submit(
     write: GatedWrite<'_>,
+    ahead: Option<Run<'_>>,
     preview: Option<&Preview>,
     queue: bool,
     io: &mut Io<'_>,
@@ -53,7 +54,8 @@ pub async fn submit(
         };
         session.obtain(consent, io)?;
     }
-    Ok(write.perform(io).await?.code)
+    let interrupt = std::pin::pin!(interrupt::pressed());
+    Ok(write.perform_until(ahead, io, interrupt).await?.code)
 }
 
 pub fn change((component, version): (Component, String)) -> Change {

@@ -56,7 +56,14 @@ pub async fn run(session: &Session, args: &UpgradeArgs, io: &mut Io<'_>) -> Resu
         io.require_format(&[], "upgrade without a version")?;
         return Box::pin(upgrade::run(session, name, &versions, io)).await;
     }
-    let preview = preview(session, &cluster, factories(&args.versions, &session.env)).await?;
+    let call = Call::Upgrade(Targets {
+        fields: &changes,
+        base: base.as_ref(),
+    });
+    let write = GatedWrite::new(session, call, name);
+    let preview = preview(session, &cluster, factories(&args.versions, &session.env));
+    let (preview, ahead) = tokio::join!(Box::pin(preview), write.read_ahead());
+    let preview = preview?;
     // A Talos target that was already blocked does not hold back this request.
     let queue = args.queue
         || (preview.plan.kubernetes_is_independent
@@ -67,12 +74,7 @@ pub async fn run(session: &Session, args: &UpgradeArgs, io: &mut Io<'_>) -> Resu
     for typed in &args.versions.machine {
         only_holds &= running::talos(&find(session, typed).await?).ok() >= args.versions.talos;
     }
-    let call = Call::Upgrade(Targets {
-        fields: &changes,
-        base: base.as_ref(),
-    });
-    let write = GatedWrite::new(session, call, name);
-    let code = submit(write, Some(&preview), queue || only_holds, io).await?;
+    let code = submit(write, ahead, Some(&preview), queue || only_holds, io).await?;
     if code != exit::DONE || session.is_dry() {
         return Ok(code);
     }

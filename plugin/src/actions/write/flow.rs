@@ -67,15 +67,28 @@ impl<'a> GatedWrite<'a> {
         self.call.action()
     }
 
+    /// Reads the inputs of a dry run, so that a command can read them together with its preview.
+    /// A real write reads them after the user's confirmation. The write itself reports a failed read.
+    pub async fn read_ahead(&self) -> Option<Run<'_>> {
+        if !self.session.is_dry() {
+            return None;
+        }
+        Box::pin(Run::identified(self)).await.ok()
+    }
+
     /// Performs the write. After a conflict, reads the object and plans the write again, provided
     /// that only its status and metadata changed. A changed spec could change the meaning of the
     /// request. A failure has written nothing, unless its `error` or `state` reports otherwise.
     pub(super) async fn run(
         &self,
+        ahead: Option<Run<'_>>,
         io: &mut Io<'_>,
         mut interrupt: Interrupt<'_>,
     ) -> Result<Finished, Box<Failed>> {
-        let mut run = Box::pin(Run::identified(self)).await?;
+        let mut run = match ahead {
+            Some(run) => run,
+            None => Box::pin(Run::identified(self)).await?,
+        };
         run.check_permissions().await?;
         if run.warn_of_imminent_revert(io) && self.may_ask(io) {
             let question = "Pause the sync in another terminal first. Continue with the override?";

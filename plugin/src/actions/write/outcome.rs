@@ -32,20 +32,22 @@ impl GatedWrite<'_> {
     /// Performs the write and prints the result. Repeats the write as an override if the user
     /// accepts that offer.
     pub(crate) async fn perform(self, io: &mut Io<'_>) -> Result<Ended, Error> {
-        self.perform_until(io, std::pin::pin!(interrupt::pressed()))
+        self.perform_until(None, io, std::pin::pin!(interrupt::pressed()))
             .await
     }
 
-    /// Like [`Self::perform`], but stops when `interrupt` completes.
+    /// Like [`Self::perform`], but starts from the result of [`Self::read_ahead`], and stops when
+    /// `interrupt` completes.
     pub(crate) async fn perform_until(
         mut self,
+        ahead: Option<Run<'_>>,
         io: &mut Io<'_>,
         mut interrupt: Interrupt<'_>,
     ) -> Result<Ended, Error> {
-        let mut ended = Box::pin(self.run(io, interrupt.as_mut())).await;
+        let mut ended = Box::pin(self.run(ahead, io, interrupt.as_mut())).await;
         let mut code = self.show(&ended, io)?;
         if self.offer_override(&ended, io).await {
-            ended = Box::pin(self.run(io, interrupt)).await;
+            ended = Box::pin(self.run(None, io, interrupt)).await;
             code = self.show(&ended, io)?;
         }
         if let Some(Err(error)) = self.start.map(|start| start.result(self.name)) {

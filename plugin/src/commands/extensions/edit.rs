@@ -149,7 +149,7 @@ pub(super) async fn run(
         overridden: session.overridden && (preview.is_some() || was_overridden),
         ..GatedWrite::new(session, call, name)
     };
-    let code = upgrade::submit(write, preview.as_ref(), args.queue, io).await?;
+    let code = upgrade::submit(write, None, preview.as_ref(), args.queue, io).await?;
     if code == exit::DONE && session.follows() {
         let has_change = |object: &Value| preview.is_none() || changes[0].is_made(object);
         wait::for_sync(session, Action::Extensions, name, has_change, io).await?;
