@@ -251,14 +251,21 @@ async fn an_edit_of_any_kustomization_that_modifies_the_patch_is_its_last_change
         ("base/kustomization.yaml", "resources: [tune.yaml]\n"),
         ("part/kustomization.yaml", component),
     ];
-    for (file, text) in kustomizations {
+    // After a removal, no entry of the kustomization shows that the file once modified the patch.
+    let cases = [false, true].map(|is_removed| kustomizations.map(|entry| (entry, is_removed)));
+    for ((file, text), is_removed) in cases.into_iter().flatten() {
         let history = History::new(&[
             &kustomizations.map(|(file, text)| (file, Some(text))),
             &[("base/tune.yaml", Some(&patch("tune", "1")))],
             &[(file, Some(&format!("{text}{}", priority(7))))],
-            &[("README.md", Some("Changed.\n"))],
         ])
         .await;
+        let mut expected = [None, Some(7)];
+        if is_removed {
+            history.commit(&[(file, Some(text))]);
+            expected.reverse();
+        }
+        history.commit(&[("README.md", Some("Changed.\n"))]);
         let object = Object {
             kind: "TalosConfigPatch".to_owned(),
             ..object("tune")
@@ -267,6 +274,6 @@ async fn an_edit_of_any_kustomization_that_modifies_the_patch_is_its_last_change
         let checkout = history.checkout().await;
         let past = checkout.last_change(&sources, &object, &[]).await.unwrap();
         let priorities = [past.before, past.after].map(|p| p.unwrap()["spec"]["priority"].as_u64());
-        assert_eq!(priorities, [None, Some(7)], "{file}");
+        assert_eq!(priorities, expected, "{file}");
     }
 }
