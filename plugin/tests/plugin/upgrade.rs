@@ -229,3 +229,18 @@ fn the_dry_run_reads_large_pages_and_does_not_read_its_cluster_twice() {
     }
     assert!(cluster.sent(r"limit=100\b").is_empty());
 }
+
+#[test]
+fn only_a_dry_run_reads_the_object_of_its_write_before_the_preview_ends() {
+    let cluster = cluster();
+    // Without a backup, the preview ends each of these commands.
+    let [plan, dry_run, request] =
+        ["plan upgrade", "upgrade --dry-run=server", "upgrade"].map(|command| {
+            let reads = || cluster.sent("^GET .*/talosclusters/demo").len();
+            let before = reads();
+            cluster.exits(4, &format!("{command} {BOTH}"));
+            reads() - before
+        });
+    assert_eq!([dry_run, request], [plan + 1, plan]);
+    assert_eq!(cluster.writes(), [""; 0]);
+}
