@@ -144,6 +144,11 @@ impl Cluster {
             3 * count,
         );
         cluster.terminal.run(&script).await?;
+        // Talos labels a new Node only after a backoff, and `init` reads the role from that label.
+        let script = format!(
+            "until [ \"$(kubectl get nodes -l node-role.kubernetes.io/control-plane -o name | wc -l)\" = {count} ]; do sleep 1; done"
+        );
+        cluster.terminal.run(&script).await?;
         Ok(cluster)
     }
 
