@@ -16,7 +16,7 @@ pub const NAME: &str = "api-server-shutdown";
 const FLAG: &str = "--shutdown-watch-termination-grace-period=";
 
 /// What the patch saves and restarts.
-pub const EFFECT: &str = "The patch api-server-shutdown saves about 30 seconds at each restart of an API server. Adding it restarts the API server and the kubelet of each control plane once, in turn. Before Kubernetes 1.35, a restarted kubelet reports its pods as not Ready for some seconds. With one control plane, the Kubernetes API is down meanwhile.";
+pub const EFFECT: &str = "The patch api-server-shutdown usually saves about 30 seconds at each restart of an API server. Adding it restarts the API server and the kubelet of each control plane once, in turn. Before Kubernetes 1.35, a restarted kubelet reports its pods as not Ready for some seconds. With one control plane, the Kubernetes API is down meanwhile.";
 
 /// The patch for `cluster`, and its manifest. The priority is the lowest, so that the cluster's other
 /// patches keep their values.

@@ -53,6 +53,23 @@ fn no_second_patch_is_added_for_the_same_settings() {
 }
 
 #[test]
+fn the_patch_is_added_again_while_its_undo_is_pending() {
+    on_cluster(AllPurpose, 0, V1_14, async |world| {
+        let add = format!("{ADD} --yes -w");
+        prints(world, &add, 0, &["created"]).await;
+        let patch = world.api.list(PATCH).remove(0);
+        let name = patch["metadata"]["name"].as_str().unwrap();
+        let undo = format!("kubectl ichor undo tcp/{name} --yes");
+        prints(world, &undo, 0, &["deleted"]).await;
+        prints(world, &add, 0, &["created"]).await;
+        clock::minutes(30).await;
+        for machine in world.sim.nodes() {
+            assert_mentions(&machine.active_config(), &[FLAG]);
+        }
+    });
+}
+
+#[test]
 fn another_patch_keeps_its_value() {
     on_cluster(AllPurpose, 0, V1_14, async |world| {
         let slower = json!({"machine": {"kubelet": {"extraConfig": {"httpCheckFrequency": "5s"}}}});

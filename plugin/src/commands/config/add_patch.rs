@@ -1,8 +1,8 @@
 //! `kubectl ichor config add-patch`: adds a patch that the plugin contains, directly or by pull request.
 
 use clap::Args;
-use ichor_api::TalosConfigPatch;
-use ichor_machine_config::ParsedPatch;
+use ichor_api::{TalosConfigPatch, TalosMachine};
+use ichor_machine_config::{ParsedPatch, governing, wanted};
 use serde_json::Value;
 
 use crate::actions::patch;
@@ -19,7 +19,7 @@ use crate::plan::quick_restarts;
 use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 use crate::ui::markdown::escape;
-use crate::view::config::plan::{Action, Report};
+use crate::view::config::plan::Report;
 use crate::watch::{wait, work};
 
 /// Add a configuration patch that the plugin contains
@@ -86,11 +86,10 @@ pub async fn run(session: &Session, args: &AddPatchArgs, io: &mut Io<'_>) -> Res
             ..Report::default()
         };
         let stored = patch::parse(stored, std::slice::from_ref(&cluster));
+        let is_redundant = is_redundant(&proposed, &stored, &machines);
         predict(&mut report, vec![proposed], stored, &machines);
         io.out_lines(report.lines(session.format(io).width));
-        let mut changes = report.changes().peekable();
-        let is_idle = |action| matches!(action, Action::Overridden | Action::Unchanged);
-        if changes.peek().is_some() && changes.all(|change| is_idle(change.action)) {
+        if is_redundant {
             io.note("Other patches already set these values, so nothing was added.");
             return Ok(exit::DONE);
         }
@@ -117,6 +116,17 @@ pub async fn run(session: &Session, args: &AddPatchArgs, io: &mut Io<'_>) -> Res
         wait::for_creation(exists, io).await?;
     }
     work::patches(session, cluster_name, [name], io).await
+}
+
+/// Whether the `stored` patches already set every value of `proposed`. The machines cannot tell that,
+/// because they keep the values of a deleted patch for a while.
+fn is_redundant(proposed: &ParsedPatch, stored: &[ParsedPatch], machines: &[TalosMachine]) -> bool {
+    let each = machines.iter().flat_map(|machine| {
+        let others = wanted(stored, machine);
+        let entries = wanted(std::slice::from_ref(proposed), machine).into_keys();
+        entries.map(move |entry| governing(&others, &entry).is_some())
+    });
+    each.min() == Some(true)
 }
 
 impl NewObject for NewPatch<'_> {
