@@ -7,6 +7,7 @@ mod wakers;
 use std::sync::Arc;
 use std::time::Duration;
 
+use derive_more::Deref;
 use ichor_api::names;
 use ichor_k8s::DirectReader;
 use ichor_lock::LockManager;
@@ -22,18 +23,20 @@ use self::wakers::Wakers;
 pub use self::wakers::Wakes;
 use super::lease::KubeLease;
 use super::observations::Observations;
-use super::seal::KeyError;
 use super::settings::Settings;
 use super::table::{Table, Tables, locked};
 use crate::runtime::credentials::Credentials;
 use crate::runtime::replica::Replica;
-use crate::runtime::seal::{self, Key};
+use crate::runtime::seal::{self, Key, KeyError};
 
 /// Shared by the controllers; cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, Deref)]
+#[deref(forward)]
 pub struct Context(Arc<Inner>);
 
+#[derive(Deref)]
 pub struct Inner {
+    #[deref]
     replica: Replica,
     /// Uncached reads of that cluster.
     pub reader: DirectReader,
@@ -63,33 +66,12 @@ pub struct Inner {
     tables: Tables,
 }
 
-impl std::ops::Deref for Context {
-    type Target = Inner;
-
-    fn deref(&self) -> &Inner {
-        &self.0
-    }
-}
-
-impl std::ops::Deref for Inner {
-    type Target = Replica;
-
-    fn deref(&self) -> &Replica {
-        &self.replica
-    }
-}
-
 impl Context {
     pub fn new(replica: Replica) -> (Self, Wakes) {
-        let Replica {
-            client,
-            instance,
-            settings,
-            clock,
-            ..
-        } = &replica;
+        let (client, settings, clock) = (&replica.client, &replica.settings, &replica.clock);
+        let holder = replica.instance.pod_uid.clone();
         let reader = DirectReader::new(client.clone());
-        let locks = LockManager::new(instance.pod_uid.clone(), clock.clone(), settings.lock());
+        let locks = LockManager::new(holder, clock.clone(), settings.lock());
         let tables = Tables::default();
         let (wakers, receivers) = Wakers::new(settings, &tables);
         let inner = Inner {
@@ -125,12 +107,8 @@ impl Context {
     }
 
     pub fn connect(&self, config: &TalosConfig, address: &str) -> Result<TalosClient, CallError> {
-        TalosClient::connect_via(
-            &self.network,
-            config,
-            address,
-            talos_options(self.settings.etcd_deadline),
-        )
+        let options = talos_options(self.settings.etcd_deadline);
+        TalosClient::connect_via(&self.network, config, address, options)
     }
 
     /// Loads the key on first use.
@@ -159,12 +137,8 @@ impl Context {
 
     /// The Lease that is the lock of `cluster`.
     pub fn lease(&self, namespace: &str, cluster: &str) -> KubeLease {
-        KubeLease::new(
-            self.client.clone(),
-            namespace,
-            &names::lease_name(cluster),
-            cluster,
-        )
+        let name = names::lease_name(cluster);
+        KubeLease::new(self.client.clone(), namespace, &name, cluster)
     }
 }
 

@@ -5,8 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ichor_api::TalosCluster;
-use ichor_api::TalosConfigPatch;
+use ichor_api::{TalosCluster, TalosConfigPatch};
 use ichor_k8s::DirectReader;
 use ichor_lock::clock::Clock;
 use ichor_rules::credentials::{Purpose, is_for};
@@ -55,6 +54,11 @@ pub enum CredentialsError {
 /// Values and the time of their read, by namespace and name of the Secret.
 type BySecret<T> = HashMap<(String, String), (Duration, T)>;
 
+fn key_of(cluster: &TalosCluster, secret: &str) -> (String, String) {
+    let namespace = cluster.metadata.namespace.clone().unwrap_or_default();
+    (namespace, secret.to_owned())
+}
+
 /// The cached credentials of every cluster.
 pub struct Credentials {
     reader: DirectReader,
@@ -81,9 +85,7 @@ impl Credentials {
         &self,
         cluster: &TalosCluster,
     ) -> Result<Arc<TalosConfig>, CredentialsError> {
-        let namespace = cluster.metadata.namespace.clone().unwrap_or_default();
-        let name = cluster.spec.talos.credentials_secret_ref.name.clone();
-        let key = (namespace, name);
+        let key = key_of(cluster, &cluster.spec.talos.credentials_secret_ref.name);
         let mut talos = self.talos.lock().await;
         let now = self.clock.now();
         if let Some((at, value)) = talos.get(&key)
@@ -106,10 +108,7 @@ impl Credentials {
 
     /// Drops the cached talosconfig of `cluster`, so that the next use reads it again.
     pub async fn forget_talos(&self, cluster: &TalosCluster) {
-        let key = (
-            cluster.metadata.namespace.clone().unwrap_or_default(),
-            cluster.spec.talos.credentials_secret_ref.name.clone(),
-        );
+        let key = key_of(cluster, &cluster.spec.talos.credentials_secret_ref.name);
         self.talos.lock().await.remove(&key);
     }
 
@@ -118,10 +117,7 @@ impl Credentials {
         let Some(secret) = cluster.kubeconfig_secret() else {
             return Ok(self.own.clone());
         };
-        let key = (
-            cluster.metadata.namespace.clone().unwrap_or_default(),
-            secret.name.clone(),
-        );
+        let key = key_of(cluster, &secret.name);
         let mut kubernetes = self.kubernetes.lock().await;
         let now = self.clock.now();
         if let Some((at, value)) = kubernetes.get(&key)
@@ -203,13 +199,9 @@ impl Credentials {
         namespace: &str,
         secret: &str,
     ) -> Result<(String, String), CredentialsError> {
-        let id = self
-            .read(namespace, secret, Purpose::Backup, &["accessKeyID"])
-            .await?;
-        let key = self
-            .read(namespace, secret, Purpose::Backup, &["secretAccessKey"])
-            .await?;
-        Ok((id, key))
+        let id = self.read(namespace, secret, Purpose::Backup, &["accessKeyID"]);
+        let key = self.read(namespace, secret, Purpose::Backup, &["secretAccessKey"]);
+        Ok((id.await?, key.await?))
     }
 
     async fn read(

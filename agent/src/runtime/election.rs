@@ -86,13 +86,9 @@ impl Election {
         &self,
         call: impl Future<Output = Result<T, LeaseError>>,
     ) -> Result<T, LeaseError> {
-        match tokio::time::timeout(self.renew, call).await {
-            Ok(answer) => answer,
-            Err(_) => Err(LeaseError::Unknown(format!(
-                "timed out after {:?}",
-                self.renew
-            ))),
-        }
+        let timed_out = |_| LeaseError::Unknown(format!("timed out after {:?}", self.renew));
+        let answer = tokio::time::timeout(self.renew, call).await;
+        answer.map_err(timed_out)?
     }
 
     /// Makes one attempt to acquire leadership.
@@ -158,36 +154,25 @@ impl Election {
     }
 
     async fn renew_once(&self) -> Result<bool, LeaseError> {
-        let Some(record) = self.lease.get().await? else {
+        let Some(record) = self.held().await? else {
             return Ok(false);
         };
-        if record.held_by() != Some(self.me.as_str()) {
-            return Ok(false);
+        let write = self.write(Some(&self.me), record.transitions, false);
+        match self.lease.replace(&record.resource_version, &write).await {
+            Err(LeaseError::Conflict) => Ok(self.held().await?.is_some()),
+            written => written.map(|_| true),
         }
-        match self
-            .lease
-            .replace(
-                &record.resource_version,
-                &self.write(Some(&self.me), record.transitions, false),
-            )
-            .await
-        {
-            Ok(_) => Ok(true),
-            Err(LeaseError::Conflict) => Ok(self
-                .lease
-                .get()
-                .await?
-                .is_some_and(|r| r.held_by() == Some(self.me.as_str()))),
-            Err(error) => Err(error),
-        }
+    }
+
+    /// The Lease, if this replica holds it.
+    async fn held(&self) -> Result<Option<LeaseRecord>, LeaseError> {
+        let record = self.lease.get().await?;
+        Ok(record.filter(|record| record.held_by() == Some(self.me.as_str())))
     }
 
     /// Releases the Lease, so that another replica need not wait for it to expire.
     pub async fn resign(&mut self) {
-        let Ok(Some(record)) = self.answered(self.lease.get()).await else {
-            return;
-        };
-        if record.held_by() == Some(self.me.as_str()) {
+        if let Ok(Some(record)) = self.answered(self.held()).await {
             let write = self.write(None, record.transitions, false);
             let _ = self
                 .answered(self.lease.replace(&record.resource_version, &write))

@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use kube::Config;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -142,14 +143,10 @@ pub fn parse(text: &str) -> Result<Config, KubeconfigError> {
     let authority = cluster
         .certificate_authority_data
         .ok_or(KubeconfigError::NoAuthority)?;
-    let roots = decode(&authority)
-        .and_then(|pem| {
-            CertificateDer::pem_slice_iter(&pem)
-                .collect::<Result<Vec<_>, _>>()
-                .ok()
-        })
-        .filter(|roots| !roots.is_empty())
-        .ok_or(KubeconfigError::Authority)?;
+    let pem = BASE64_STANDARD.decode(authority).unwrap_or_default();
+    let roots: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
+    let roots = roots.ok().filter(|roots| !roots.is_empty());
+    let roots = roots.ok_or(KubeconfigError::Authority)?;
 
     let mut config = Config::new(server);
     config.root_cert = Some(roots.iter().map(|root| root.to_vec()).collect());
@@ -163,15 +160,9 @@ pub fn parse(text: &str) -> Result<Config, KubeconfigError> {
             config.auth_info.client_certificate_data = Some(certificate);
             config.auth_info.client_key_data = Some(key.into());
         }
-        _ => {
-            return Err(KubeconfigError::User);
-        }
+        _ => return Err(KubeconfigError::User),
     }
     Ok(config)
-}
-
-fn decode(data: &str) -> Option<Vec<u8>> {
-    base64::engine::general_purpose::STANDARD.decode(data).ok()
 }
 
 #[cfg(test)]

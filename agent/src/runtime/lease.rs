@@ -51,15 +51,9 @@ impl KubeLease {
             .map_err(lease_error)?;
         let open = |lease: &DynamicObject| {
             let cluster = lease.labels().get(LOCK_LABEL)?;
-            Some((
-                Self::new(
-                    client.clone(),
-                    &lease.namespace()?,
-                    &lease.name_any(),
-                    cluster,
-                ),
-                record(lease),
-            ))
+            let (namespace, name) = (lease.namespace()?, lease.name_any());
+            let store = Self::new(client.clone(), &namespace, &name, cluster);
+            Some((store, record(lease)))
         };
         Ok(listed.iter().filter_map(open).collect())
     }

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ichor_api::TalosCluster;
-use ichor_api::TalosConfigPatch;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{PatchReason, READY};
 use ichor_api::start::Start;
+use ichor_api::{TalosCluster, TalosConfigPatch};
 use ichor_machine_config::ParsedPatch;
 use kube::ResourceExt as _;
 

@@ -40,13 +40,10 @@ impl Waiter {
             "configure" => "configuration",
             purpose => purpose,
         };
-        format!("the {purpose} of {}", self.subject())
-    }
-
-    fn subject(&self) -> String {
+        let name = &self.operation.name;
         match self.operation.kind.as_str() {
-            "TalosMachine" => self.operation.name.clone(),
-            kind => format!("{kind} {}", self.operation.name),
+            "TalosMachine" => format!("the {purpose} of {name}"),
+            kind => format!("the {purpose} of {kind} {name}"),
         }
     }
 }

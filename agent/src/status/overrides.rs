@@ -18,10 +18,8 @@ pub async fn follow(ctx: &Context, cluster: &TalosCluster) -> Vec<OverrideRecord
     let Some(status) = &cluster.status else {
         return Vec::new();
     };
-    let (namespace, now) = (
-        cluster.metadata.namespace.as_deref().unwrap_or_default(),
-        time::now(),
-    );
+    let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
+    let now = time::now();
     // The list is in chronological order, so the last record of an object wins.
     let open: BTreeMap<_, _> = status
         .overrides
@@ -56,12 +54,8 @@ pub async fn announce(ctx: &Context, before: &TalosCluster, written: &TalosClust
     };
     for (old, new) in old.overrides.iter().zip(&new.overrides) {
         if new.state == OverrideState::Reverted && old.state != new.state {
-            events::override_reverted(
-                ctx,
-                written,
-                &ichor_diagnosis::findings::reverted_override(new),
-            )
-            .await;
+            let note = ichor_diagnosis::findings::reverted_override(new);
+            events::override_reverted(ctx, written, &note).await;
         }
     }
 }

@@ -26,18 +26,10 @@ pub fn set_blocked(
     reason: impl Into<ichor_api::reason::Reason>,
     message: &str,
 ) {
-    let all = &mut status.conditions;
+    let (all, reason) = (&mut status.conditions, reason.into());
     let blocked = find_condition(all, REMOVAL).filter(|c| c.status == False);
     let since = blocked.map_or_else(time::now, |c| c.last_transition_time.0);
-    set_condition(
-        all,
-        REMOVAL,
-        False,
-        reason.into(),
-        message,
-        generation,
-        since,
-    );
+    set_condition(all, REMOVAL, False, reason, message, generation, since);
 }
 
 /// Starts `step`, keeping an earlier start time.

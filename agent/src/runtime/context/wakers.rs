@@ -5,6 +5,8 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_k8s::Object;
+use kube::ResourceExt as _;
 use kube::runtime::reflector::ObjectRef;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -46,32 +48,29 @@ struct Look {
 
 impl Wakers {
     pub(super) fn new(settings: &Settings, tables: &Tables) -> (Self, Wakes) {
-        let (machines, clusters, operations) = (
-            unbounded_channel(),
-            unbounded_channel(),
-            unbounded_channel(),
-        );
+        let machines = unbounded_channel();
+        let clusters = unbounded_channel();
+        let operations = unbounded_channel();
         let waiters = Waiters::new(
             settings.retry.max(settings.observe_worker / 2) * 2 + settings.etcd_deadline * 2,
         );
 
-        (
-            Self {
-                machines: machines.0,
-                clusters: clusters.0,
-                operations: operations.0,
-                queue: OnceLock::new(),
-                unlocked: tables.add(settings, |_| Notify::new()),
-                waiters: Mutex::new(waiters),
-                looks: Mutex::default(),
-                woken: Mutex::default(),
-            },
-            Wakes {
-                machines: machines.1,
-                clusters: clusters.1,
-                operations: operations.1,
-            },
-        )
+        let wakers = Self {
+            machines: machines.0,
+            clusters: clusters.0,
+            operations: operations.0,
+            queue: OnceLock::new(),
+            unlocked: tables.add(settings, |_| Notify::new()),
+            waiters: Mutex::new(waiters),
+            looks: Mutex::default(),
+            woken: Mutex::default(),
+        };
+        let receivers = Wakes {
+            machines: machines.1,
+            clusters: clusters.1,
+            operations: operations.1,
+        };
+        (wakers, receivers)
     }
 
     pub(super) fn forget(&self, uid: &str) {
@@ -102,15 +101,9 @@ impl Context {
         for waiter in self.waiters().to_wake(namespace, cluster) {
             if waiter.kind == "TalosOperation" {
                 self.wakers.unlocked.get(&waiter.uid).notify_one();
-                let _ = self
-                    .wakers
-                    .operations
-                    .send(ObjectRef::new(&waiter.name).within(namespace));
+                requeue(&self.wakers.operations, namespace, &waiter.name);
             } else {
-                let _ = self
-                    .wakers
-                    .machines
-                    .send(ObjectRef::new(&waiter.name).within(namespace));
+                requeue(&self.wakers.machines, namespace, &waiter.name);
             }
         }
     }
@@ -145,10 +138,7 @@ impl Context {
     /// controller. `None` means reconcile now, and records the time.
     pub fn look_may_wait(&self, cluster: &TalosCluster) -> Option<Duration> {
         let meta = &cluster.metadata;
-        let key = (
-            meta.namespace.clone().unwrap_or_default(),
-            meta.name.clone().unwrap_or_default(),
-        );
+        let key = (cluster.namespace().unwrap_or_default(), cluster.name_any());
         let as_what = format!(
             "{:?} {:?} {:?} {:?}",
             meta.generation, meta.annotations, meta.finalizers, meta.deletion_timestamp
@@ -194,11 +184,12 @@ impl Context {
     /// Requeues `cluster`. Requests that follow each other closely share one reconcile.
     pub fn wake_cluster(&self, namespace: &str, cluster: &str) {
         locked(&self.wakers.woken).insert((namespace.to_owned(), cluster.to_owned()));
-        let _ = self
-            .wakers
-            .clusters
-            .send(ObjectRef::new(cluster).within(namespace));
+        requeue(&self.wakers.clusters, namespace, cluster);
     }
+}
+
+fn requeue<K: Object>(controller: &UnboundedSender<ObjectRef<K>>, namespace: &str, name: &str) {
+    let _ = controller.send(ObjectRef::new(name).within(namespace));
 }
 
 /// Divides the normal interval to give the minimum time between reconciles of a cluster (5 s of 30

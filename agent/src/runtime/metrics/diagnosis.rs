@@ -11,11 +11,9 @@ use ichor_diagnosis::objects::{is_active_rollout, name_of};
 use ichor_diagnosis::progress::{Progress, running_versions};
 use ichor_diagnosis::{Group, findings, group_all, restarts};
 use ichor_schedule::window::{Closed, check_windows};
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::encoding::DescriptorEncoder;
 
-use super::objects::count;
+use super::objects::{self, Label, count};
 use crate::runtime::context::{Cache, in_order};
 use crate::runtime::table::locked;
 use crate::runtime::time;
@@ -36,33 +34,21 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, cache: &Cache) -> fmt:
         group.patches = &patches;
     }
     for (name, help, read) in OF_GROUPS {
-        encode_gauge(encoder, (name, help), &groups, read)?;
+        objects::encode(encoder, (name, help), &groups, of_group, read)?;
     }
     let all = locked(&cache.finished_changes);
-    encode_gauge(encoder, FINISHED, &groups, |group| {
+    let read = |group: &Group<'_>| -> Vec<_> {
         let changes = group.cluster.and_then(|c| all.get(&c.metadata.uid));
         changes.into_iter().flatten().rev().map(finished).collect()
-    })
+    };
+    objects::encode(encoder, FINISHED, &groups, of_group, read)
 }
 
-/// Encodes the values of all `groups`, with the labels of their clusters.
-fn encode_gauge(
-    encoder: &mut DescriptorEncoder<'_>,
-    (name, help): (&str, &str),
-    groups: &[Group<'_>],
-    read: impl Fn(&Group<'_>) -> Vec<(Labels, i64)>,
-) -> fmt::Result {
-    let gauges = Family::<Labels, Gauge>::default();
-    for group in groups {
-        for (labels, value) in read(group) {
-            let cluster = vec![
-                ("namespace", group.namespace.to_owned()),
-                ("cluster", group.name.to_owned()),
-            ];
-            gauges.get_or_create(&[cluster, labels].concat()).set(value);
-        }
-    }
-    gauges.encode(encoder.encode_descriptor(name, help, None, gauges.metric_type())?)
+fn of_group(group: &Group<'_>) -> Labels {
+    vec![
+        ("namespace", group.namespace.to_owned()),
+        ("cluster", group.name.to_owned()),
+    ]
 }
 
 const FINISHED: (&str, &str) = (
@@ -70,7 +56,7 @@ const FINISHED: (&str, &str) = (
     "Unix time at which each of the cluster's last ten changes ended, with its title and result as in kubectl ichor history",
 );
 
-fn finished(change: &ChangeRecord) -> (Labels, i64) {
+fn finished(change: &ChangeRecord) -> (i64, Labels) {
     let result = change.result.map(|r| r.to_string()).unwrap_or_default();
     let labels = vec![
         ("type", change.type_.to_string()),
@@ -79,11 +65,11 @@ fn finished(change: &ChangeRecord) -> (Labels, i64) {
         ("result", result),
     ];
     let end = change.finished_at.as_ref().map_or(0, |at| at.0.as_second());
-    (labels, end)
+    (end, labels)
 }
 
-type Labels = Vec<(&'static str, String)>;
-type OfGroup = fn(&Group<'_>) -> Vec<(Labels, i64)>;
+type Labels = Vec<Label>;
+type OfGroup = fn(&Group<'_>) -> Vec<(i64, Labels)>;
 
 const OF_GROUPS: [(&str, &str, OfGroup); 5] = [
     (
@@ -113,7 +99,7 @@ const OF_GROUPS: [(&str, &str, OfGroup); 5] = [
     ),
 ];
 
-fn needing_action(group: &Group<'_>) -> Vec<(Labels, i64)> {
+fn needing_action(group: &Group<'_>) -> Vec<(i64, Labels)> {
     let all = findings::all(group, Clock::relative(time::now())).into_iter();
     let labeled = all.filter(|f| f.needs_action(group)).map(|finding| {
         let labels = vec![
@@ -121,36 +107,33 @@ fn needing_action(group: &Group<'_>) -> Vec<(Labels, i64)> {
             ("name", finding.name),
             ("reason", finding.wait.reason.to_string()),
         ];
-        (labels, 1)
+        (1, labels)
     });
     labeled.collect()
 }
 
-fn versions(group: &Group<'_>) -> Vec<(Labels, i64)> {
-    let of = |component: Component| {
-        running_versions(group, component)
-            .into_iter()
-            .map(move |(version, machines)| {
-                (
-                    vec![
-                        ("component", component.to_string()),
-                        ("version", version.to_string()),
-                    ],
-                    count(machines),
-                )
-            })
-    };
-    Component::ALL.into_iter().flat_map(of).collect()
+fn versions(group: &Group<'_>) -> Vec<(i64, Labels)> {
+    let mut readings = Vec::new();
+    for component in Component::ALL {
+        for (version, machines) in running_versions(group, component) {
+            let labels = vec![
+                ("component", component.to_string()),
+                ("version", version.to_string()),
+            ];
+            readings.push((count(machines), labels));
+        }
+    }
+    readings
 }
 
-fn rollouts(group: &Group<'_>) -> Vec<(Labels, i64)> {
+fn rollouts(group: &Group<'_>) -> Vec<(i64, Labels)> {
     let rollout = |change: Change<'_>| {
         let operation = change.operation.filter(|o| is_active_rollout(o))?;
         let labels = vec![
             ("operation", change.record.name),
             ("state", format!("{:?}", change.state)),
         ];
-        Some((labels, count(Progress::whole(operation, group).percent())))
+        Some((count(Progress::whole(operation, group).percent()), labels))
     };
     group
         .changes(time::now())
@@ -159,22 +142,22 @@ fn rollouts(group: &Group<'_>) -> Vec<(Labels, i64)> {
         .collect()
 }
 
-fn window(group: &Group<'_>) -> Vec<(Labels, i64)> {
+fn window(group: &Group<'_>) -> Vec<(i64, Labels)> {
     let cluster = group
         .cluster
         .filter(|cluster| !cluster.rollout().windows.is_empty());
     match cluster.map(|cluster| check_windows(cluster, time::now())) {
-        Some(Ok(())) => vec![(Vec::new(), 0)],
-        Some(Err(Closed::Until(next))) => vec![(Vec::new(), next.timestamp().as_second())],
+        Some(Ok(())) => vec![(0, Vec::new())],
+        Some(Err(Closed::Until(next))) => vec![(next.timestamp().as_second(), Vec::new())],
         _ => Vec::new(),
     }
 }
 
-fn restarting(group: &Group<'_>) -> Vec<(Labels, i64)> {
+fn restarting(group: &Group<'_>) -> Vec<(i64, Labels)> {
     let named = restarts::expected(group).into_iter().filter_map(|machine| {
         let name = name_of(&machine.metadata).to_owned();
         let labels = vec![("machine", name), ("node", machine.identity().node_name?)];
-        Some((labels, 1))
+        Some((1, labels))
     });
     named.collect()
 }

@@ -1,11 +1,13 @@
 //! Gauges for TalosClusters and TalosMachines. The leader computes them from its caches at each
 //! scrape, so a series disappears with its object and no replica duplicates it.
 
+use std::borrow::Borrow;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::diagnosis;
 use crate::runtime::context::{Cache, in_order};
+use crate::runtime::table::locked;
 use crate::runtime::time;
 use ichor_api::cluster::{EtcdDatabase, OverrideRecord, TalosClusterStatus};
 use ichor_api::common::find_condition;
@@ -18,7 +20,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio_util::sync::CancellationToken;
 
-type Label = (&'static str, String);
+pub(super) type Label = (&'static str, String);
 /// A value, and an optional label in addition to those of its object.
 type Reading = (i64, Option<Label>);
 
@@ -32,6 +34,10 @@ fn since(condition: &Condition) -> Reading {
 fn is_true(condition: &Condition) -> Reading {
     let reason = Some(("reason", condition.reason.to_string()));
     ((condition.status == ConditionStatus::True).into(), reason)
+}
+
+fn version_info(version: Option<&String>) -> Option<Reading> {
+    Some((1, Some(("version", version?.clone()))))
 }
 
 const STANDING: (&str, &str) = (
@@ -57,7 +63,7 @@ fn unconfigured(machine: &TalosMachine) -> Option<Reading> {
 
 type OfCluster = fn(&TalosClusterStatus) -> Option<Reading>;
 
-const OF_CLUSTERS: [(&str, &str, OfCluster); 8] = [
+const OF_CLUSTERS: [(&str, &str, OfCluster); 14] = [
     (
         "cluster_healthy",
         "1 if the TalosCluster is healthy, otherwise 0",
@@ -112,9 +118,19 @@ const OF_CLUSTERS: [(&str, &str, OfCluster); 8] = [
             Some((count(open.count()), None))
         },
     ),
-];
-
-const OF_UPGRADES: [(&str, &str, OfCluster); 4] = [
+    (
+        "backup_last_verified_timestamp_seconds",
+        "Unix time of the last verified etcd backup, or 0 if there is none",
+        |status| {
+            let last = status.backup.as_ref()?.verified.first();
+            Some((last.map_or(0, |backup| backup.taken_at.0.as_second()), None))
+        },
+    ),
+    (
+        "backup_due_timestamp_seconds",
+        "Unix time at which the next scheduled etcd backup is or was due",
+        |status| Some((status.backup.as_ref()?.due_at.as_ref()?.0.as_second(), None)),
+    ),
     (
         "cluster_up_to_date",
         "1 if every machine runs the requested versions, otherwise 0; absent if the spec requests none",
@@ -131,41 +147,12 @@ const OF_UPGRADES: [(&str, &str, OfCluster); 4] = [
     (
         "talos_version_info",
         "The lowest Talos version that a machine runs",
-        |status| {
-            Some((
-                1,
-                Some(("version", status.upgrade.as_ref()?.talos_version.clone()?)),
-            ))
-        },
+        |status| version_info(status.upgrade.as_ref()?.talos_version.as_ref()),
     ),
     (
         "kubernetes_version_info",
         "The lowest Kubernetes version that a machine runs",
-        |status| {
-            Some((
-                1,
-                Some((
-                    "version",
-                    status.upgrade.as_ref()?.kubernetes_version.clone()?,
-                )),
-            ))
-        },
-    ),
-];
-
-const OF_BACKUPS: [(&str, &str, OfCluster); 2] = [
-    (
-        "backup_last_verified_timestamp_seconds",
-        "Unix time of the last verified etcd backup, or 0 if there is none",
-        |status| {
-            let last = status.backup.as_ref()?.verified.first();
-            Some((last.map_or(0, |backup| backup.taken_at.0.as_second()), None))
-        },
-    ),
-    (
-        "backup_due_timestamp_seconds",
-        "Unix time at which the next scheduled etcd backup is or was due",
-        |status| Some((status.backup.as_ref()?.due_at.as_ref()?.0.as_second(), None)),
+        |status| version_info(status.upgrade.as_ref()?.kubernetes_version.as_ref()),
     ),
 ];
 
@@ -218,15 +205,15 @@ fn of_cluster(cluster: &TalosCluster) -> Vec<Label> {
 }
 
 /// Encodes one gauge for all `objects` that have a value for it.
-fn encode<K, R: IntoIterator<Item = Reading>>(
+pub(super) fn encode<K, L: IntoIterator<Item = Label>, R: IntoIterator<Item = (i64, L)>>(
     encoder: &mut DescriptorEncoder<'_>,
     (name, help): (&str, &str),
-    objects: &[Arc<K>],
+    objects: &[impl Borrow<K>],
     labels: fn(&K) -> Vec<Label>,
     read: impl Fn(&K) -> R,
 ) -> fmt::Result {
     let gauges = Family::<Vec<Label>, Gauge>::default();
-    for object in objects {
+    for object in objects.iter().map(Borrow::<K>::borrow) {
         for (value, label) in read(object) {
             let mut labels = labels(object);
             labels.extend(label);
@@ -254,13 +241,13 @@ struct Watched {
 impl Objects {
     /// Exports metrics for these objects until `stopping` is canceled.
     pub fn watch(&self, cache: Arc<Cache>, stopping: CancellationToken) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Watched { cache, stopping });
+        *locked(&self.0) = Some(Watched { cache, stopping });
     }
 }
 
 impl Collector for Objects {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut watched = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watched = locked(&self.0);
         watched.take_if(|watched| watched.stopping.is_cancelled());
         let Some(watched) = &*watched else {
             return Ok(());
@@ -275,7 +262,7 @@ impl Collector for Objects {
             unconfigured,
         )?;
         let clusters = in_order(&watched.cache.clusters);
-        for (name, help, read) in OF_CLUSTERS.into_iter().chain(OF_BACKUPS).chain(OF_UPGRADES) {
+        for (name, help, read) in OF_CLUSTERS {
             let read = |cluster: &TalosCluster| read(cluster.status.as_ref()?);
             encode(&mut encoder, (name, help), &clusters, of_cluster, read)?;
         }
