@@ -248,11 +248,8 @@ pub async fn run(ctx: Context, wakes: Wakes, holders: Holders) {
                 let ctx = ctx.clone();
                 move |cluster| {
                     // Many changes to a TalosCluster can unblock a removal.
-                    activity::wake_removals(
-                        &ctx,
-                        cluster.metadata.namespace.as_deref().unwrap_or_default(),
-                        cluster.metadata.name.as_deref().unwrap_or_default(),
-                    );
+                    let namespace = cluster.namespace().unwrap_or_default();
+                    activity::wake_removals(&ctx, &namespace, &cluster.name_any());
                     std::iter::empty()
                 }
             },
@@ -261,9 +258,8 @@ pub async fn run(ctx: Context, wakes: Wakes, holders: Holders) {
     let machine_pass = move |machine, ctx| reconcile_machine(machine, ctx, Arc::clone(&state));
     let (clusters, stream) = watched::<TalosCluster>(&ctx, |cluster| changed(cluster, None));
     let _ = ctx.cache.clusters.set(clusters.clone());
-    let stopping = ctx.stopping.clone();
     let objects = &ctx.metrics.objects;
-    objects.watch(Arc::clone(&ctx.cache), stopping);
+    objects.watch(Arc::clone(&ctx.cache), ctx.stopping.clone());
     let state = Arc::new(cluster::State::new(&ctx, holders.clone()));
     let cluster_controller = Controller::for_stream(stream, clusters.clone())
         .with_config(Config::default().concurrency(CONCURRENCY))

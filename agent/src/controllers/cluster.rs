@@ -6,8 +6,7 @@ mod hold;
 mod observing;
 mod teardown;
 
-use std::sync::Arc;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ichor_api::cluster::{
@@ -45,8 +44,7 @@ use crate::runtime::context::Context;
 use crate::runtime::table::Table;
 use crate::runtime::time;
 use crate::safeguards::restore;
-use crate::status::{Conditions, write};
-use crate::status::{activity, finalizers, overrides};
+use crate::status::{Conditions, activity, finalizers, overrides, write};
 use crate::upgrade::planner::UpgradeCheck;
 
 pub struct State {
@@ -166,36 +164,28 @@ pub async fn reconcile(
         let split = observation.as_ref().and_then(|o| o.split.as_ref());
         restore::note_discarded(status, &machines, members, split);
         upgrade.apply(status, &cluster);
-        fill(
-            status,
-            &Facts {
+        let facts = Facts {
+            cluster: &cluster,
+            machines: &machines,
+            observation: observation.as_ref(),
+            credentials: credentials.as_deref(),
+            lease: lease.as_ref(),
+            left: Abandoned {
                 cluster: &cluster,
                 machines: &machines,
-                observation: observation.as_ref(),
-                credentials: credentials.as_deref(),
-                lease: lease.as_ref(),
-                left: Abandoned {
-                    cluster: &cluster,
-                    machines: &machines,
-                    vanished: vanished.as_slice(),
-                    seen_machines: &seen_machines,
-                },
-                duplicate,
+                vanished: vanished.as_slice(),
+                seen_machines: &seen_machines,
             },
-        );
+            duplicate,
+        };
+        fill(status, &facts);
     })
     .await?;
     restored.react(ctx, &cluster, &written).await;
     overrides::announce(ctx, &cluster, &written).await;
     // Abandoned removals are now recorded in status, so their lock can be cleared.
-    clear_vanished(
-        ctx,
-        || state.holders.locks(),
-        &cluster,
-        &machines,
-        lease.as_ref(),
-    )
-    .await;
+    let locks = || state.holders.locks();
+    clear_vanished(ctx, locks, &cluster, &machines, lease.as_ref()).await;
     let changed = |of: &TalosCluster| of.condition(TRANSITIONING).map(|c| c.status);
     if changed(&written) != changed(&cluster) {
         activity::wake_removals(ctx, &namespace, &name);
@@ -261,27 +251,18 @@ fn count(n: usize) -> i32 {
 fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
     let generation = facts.cluster.metadata.generation;
     let now = time::now();
-    let control_planes: Vec<_> = facts
-        .machines
-        .iter()
-        .filter(|m| counts_as_approved(m))
-        .collect();
-    let workers: Vec<_> = facts
-        .machines
-        .iter()
-        .filter(|m| !m.is_control_plane() && m.spec.approved)
-        .collect();
+    let counts = |declared, has_role: fn(&TalosMachine) -> bool| {
+        let approved = facts.machines.iter().filter(|m| has_role(m));
+        RoleCounts {
+            declared,
+            approved: count(approved.clone().count()),
+            healthy: count(approved.filter(|m| m.is(READY)).count()),
+        }
+    };
     status.agent_version = Some(concat!("v", env!("CARGO_PKG_VERSION")).to_owned());
-    status.control_planes = Some(RoleCounts {
-        declared: Some(facts.cluster.spec.control_plane.count),
-        approved: count(control_planes.len()),
-        healthy: count(control_planes.iter().filter(|m| m.is(READY)).count()),
-    });
-    status.workers = Some(RoleCounts {
-        declared: None,
-        approved: count(workers.len()),
-        healthy: count(workers.iter().filter(|m| m.is(READY)).count()),
-    });
+    let declared = facts.cluster.spec.control_plane.count;
+    status.control_planes = Some(counts(Some(declared), counts_as_approved));
+    status.workers = Some(counts(None, |m| !m.is_control_plane() && m.spec.approved));
     if let Some(observation) = facts.observation {
         status.etcd = Some(etcd_status(observation, status.etcd.as_ref(), now));
     }
@@ -294,26 +275,22 @@ fn fill(status: &mut TalosClusterStatus, facts: &Facts<'_>) {
 
     let members = facts.observation.and_then(Observation::members);
     let stable = ichor_rules::count::stable_count(facts.machines);
-    let (transition, reason, message) = match transitioning(stable, members) {
-        Some((reason, message)) => (ConditionStatus::True, reason, message),
-        None => (
-            ConditionStatus::False,
-            TransitioningReason::StableControlPlaneCount,
-            format!(
-                "the cluster has {}",
-                text::count(stable, "approved control plane")
-            ),
-        ),
-    };
+    let transition = transitioning(stable, members);
+    let is_transitioning = transition.is_some().into();
+    let (reason, message) = transition.unwrap_or_else(|| {
+        let size = text::count(stable, "approved control plane");
+        let reason = TransitioningReason::StableControlPlaneCount;
+        (reason, format!("the cluster has {size}"))
+    });
     let all = &mut status.conditions;
-    Conditions(all, generation).set(TRANSITIONING, transition, reason, &message);
+    Conditions(all, generation).set(TRANSITIONING, is_transitioning, reason, &message);
 
     let (healthy, reason, message) = health(status, facts, members);
     let all = &mut status.conditions;
     Conditions(all, generation).set(HEALTHY, healthy, reason, &message);
     let (reason, message) = if let Some(why) = facts.credentials {
         (ClusterReason::CredentialsInvalid, why.to_owned())
-    } else if control_planes.is_empty() {
+    } else if !facts.machines.iter().any(counts_as_approved) {
         let message = "no control plane is approved yet";
         (ClusterReason::NoMachines, message.to_owned())
     } else if let Some(split) = facts.split().filter(|split| split.trusted().is_empty()) {
@@ -417,13 +394,11 @@ fn lock_status(lease: &LeaseRecord, cluster: &TalosCluster) -> Option<LockStatus
     let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
     let time = |text: &Option<String>| text.as_deref().and_then(|t| t.parse::<Timestamp>().ok());
     let (holder, operation) = match Holder::parse(held, namespace) {
-        Some(holder) => (
-            holder.instance,
-            format!(
-                "{} of {} {}",
-                holder.operation.purpose, holder.operation.kind, holder.operation.name
-            ),
-        ),
+        Some(holder) => {
+            let work = holder.operation;
+            let operation = format!("{} of {} {}", work.purpose, work.kind, work.name);
+            (holder.instance, operation)
+        }
         None => (String::new(), held.to_owned()),
     };
     Some(LockStatus {
@@ -432,11 +407,7 @@ fn lock_status(lease: &LeaseRecord, cluster: &TalosCluster) -> Option<LockStatus
         since: time(&lease.acquire_time).map(Time),
         until: time(&lease.renew_time)
             .zip(lease.duration)
-            .and_then(|(renewed, lasts)| {
-                renewed
-                    .checked_add(jiff::SignedDuration::try_from(lasts).ok()?)
-                    .ok()
-            })
+            .and_then(|(renewed, lasts)| renewed.checked_add(lasts).ok())
             .map(Time),
     })
 }
@@ -530,12 +501,7 @@ fn health(
         }
         return bad(ClusterReason::EtcdUnhealthy, message);
     }
-    (
-        ConditionStatus::True,
-        ClusterReason::AllHealthy,
-        format!(
-            "etcd is healthy with {}",
-            text::count(members.voters().count(), "voting member")
-        ),
-    )
+    let size = text::count(voters.len(), "voting member");
+    let message = format!("etcd is healthy with {size}");
+    (ConditionStatus::True, ClusterReason::AllHealthy, message)
 }

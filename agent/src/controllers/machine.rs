@@ -35,8 +35,7 @@ use crate::runtime::failpoint;
 use crate::runtime::key::Key;
 use crate::runtime::table::Table;
 use crate::status::removal::set_progressing;
-use crate::status::write;
-use crate::status::{activity, events, finalizers};
+use crate::status::{activity, events, finalizers, write};
 
 /// How many probes of a worker pass between two scans of a machine's directories.
 const PROBES_PER_SCAN: u32 = 5;
@@ -164,10 +163,10 @@ async fn observe(
     // A change to the object triggers a reconcile through the watch.
     let rejected = found.reason == MachineReadyReason::Rejected;
     let pending = found.reason == MachineReadyReason::NotApproved;
-    let ready = found.ready == ConditionStatus::True;
+    let ready = found.ready;
     let was_ready = machine.condition(READY).map(|c| c.status);
     let was_joined = machine.condition(JOINED).map(|c| c.status);
-    let news = was_ready != Some(found.ready)
+    let news = was_ready != Some(ConditionStatus::from(ready))
         || found
             .joined
             .as_ref()
@@ -179,9 +178,8 @@ async fn observe(
         if forgotten {
             status.intent = None;
         }
-        let waived = status.waiver();
         // No removal has started. Clear any steps so that they do not count as done later.
-        status.removal = waived;
+        status.removal = status.waiver();
         status.drain = None;
         status.conditions.retain(|c| c.type_ != REMOVAL);
         apply(status, generation, found);

@@ -13,9 +13,11 @@ use ichor_api::reason::Reason;
 use ichor_api::{TalosOperation, names};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::runtime::controller::Controller;
+use kube::runtime::reflector::ObjectRef;
+use tokio::sync::mpsc::UnboundedReceiver;
 
 use self::admission::Verdict;
-use super::{changed, drive, reset, watched};
+use super::{backup, changed, drive, reset, watched};
 use crate::engine::Outcome;
 use crate::error::PassError;
 use crate::migrate;
@@ -25,13 +27,12 @@ use crate::runtime::context::Context;
 use crate::runtime::errors::is_not_found;
 use crate::runtime::table::Table;
 use crate::runtime::time;
-use crate::status::finalizers;
-use crate::status::write;
+use crate::status::{finalizers, write};
 
 #[derive(Clone)]
 pub struct State {
     pub rollouts: Table<OperationState>,
-    pub backups: super::backup::State,
+    pub backups: backup::State,
 }
 
 /// Why the operation must never start, if it must not.
@@ -123,7 +124,10 @@ async fn reconcile(
         }
     }
     if operation.spec.etcd_snapshot.is_some() {
-        let again = super::backup::operation::run(&ctx, &state.backups, &operation).await?;
+        // If leadership ends meanwhile, the next leader starts again.
+        let work = Box::pin(backup::operation::run(&ctx, &state.backups, &operation));
+        let again = ctx.stopping.run_until_cancelled(work).await;
+        let again = again.unwrap_or(Ok(None))?;
         if operation.is_automatic() {
             // An upgrade waits for this backup.
             ctx.wake_operations(namespace, &operation.spec.cluster_ref.name);
@@ -150,13 +154,7 @@ async fn reconcile(
 }
 
 /// Reconciles operations for one term of leadership.
-pub async fn run(
-    ctx: Context,
-    state: State,
-    wakes: tokio::sync::mpsc::UnboundedReceiver<
-        kube::runtime::reflector::ObjectRef<TalosOperation>,
-    >,
-) {
+pub async fn run(ctx: Context, state: State, wakes: UnboundedReceiver<ObjectRef<TalosOperation>>) {
     let (store, stream) = watched::<TalosOperation>(&ctx, |operation| {
         let admission = operation.status.as_ref().and_then(|s| s.admission.as_ref());
         changed(operation, admission.map(|_| "admitted"))

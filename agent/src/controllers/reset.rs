@@ -26,11 +26,10 @@ use crate::rollout;
 use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 use crate::runtime::requests::{api_of, reread};
-use crate::runtime::time::{deadline, elapsed};
+use crate::runtime::time::{elapsed, stamp};
 use crate::safeguards::mode::{self, Work};
 use crate::safeguards::restore::Hold;
-use crate::status::write;
-use crate::status::{events, finalizers};
+use crate::status::{events, finalizers, write};
 
 /// The longest time for which the operation's status lags behind the removal.
 const POLL: Duration = Duration::from_secs(2);
@@ -157,12 +156,12 @@ async fn publish(
             .status
             .as_ref()
             .and_then(|s| s.blocked_since.clone());
-        let since = since.unwrap_or(deadline(Duration::ZERO));
+        let since = since.unwrap_or_else(stamp);
         (status.hold, status.blocked_since) = (None, awaits_admission.then_some(since));
         status.operation = Some(NodeAction::Reset.as_str().to_owned());
         let is_complete = phase == OperationPhase::Complete;
         status.progress = Some(format!("{}/1", u8::from(is_complete)));
-        let now = deadline(Duration::ZERO);
+        let now = stamp();
         if phase == OperationPhase::Running || is_complete {
             status.started_at.get_or_insert(now.clone());
         }

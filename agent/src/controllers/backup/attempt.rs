@@ -63,10 +63,8 @@ impl<'a> Bucket<'a> {
         }
         Recipients::parse(&spec.recipients)?;
         let mut config = Config::from_spec(&spec.s3)?;
-        let (namespace, secret) = (
-            cluster.namespace().unwrap_or_default(),
-            &spec.s3.credentials_secret_ref.name,
-        );
+        let namespace = cluster.namespace().unwrap_or_default();
+        let secret = &spec.s3.credentials_secret_ref.name;
         (config.access_key_id, config.secret_access_key) =
             ctx.credentials.bucket(&namespace, secret).await?;
         let store = (ctx.open_bucket)(&config)?;
@@ -240,27 +238,16 @@ impl<'a> Bucket<'a> {
         let mut last = Failure::NoSource(Vec::new());
         for source in source::candidates(self.ctx, self.cluster, &self.talos, machine).await? {
             let spool = Spool::new(std::env::temp_dir(), limit).map_err(Failure::Spool)?;
-            last = match source
-                .snapshot(Recipients::parse(&self.spec.recipients)?, spool)
-                .await
-            {
+            let recipients = Recipients::parse(&self.spec.recipients)?;
+            last = match source.snapshot(recipients, spool).await {
                 Ok(prepared) => return Ok((source, prepared)),
                 Err(failure @ Failure::Spool(_)) => return Err(failure),
                 Err(failure) => failure,
             };
-            tracing::warn!(
-                cluster = self.owner.cluster,
-                cause = last.cause(),
-                "snapshot rejected"
-            );
-            if last.reason() == BackupReason::DatabaseDamaged {
-                events::backup_warning(
-                    self.ctx,
-                    self.cluster,
-                    last.reason().as_str(),
-                    &last.cause(),
-                )
-                .await;
+            let (reason, cause) = (last.reason(), last.cause());
+            tracing::warn!(cluster = self.owner.cluster, cause, "snapshot rejected");
+            if reason == BackupReason::DatabaseDamaged {
+                events::backup_warning(self.ctx, self.cluster, reason.as_str(), &cause).await;
             }
         }
         Err(last)

@@ -22,20 +22,8 @@ use crate::status::write;
 
 const ATTEMPTS: u32 = 3;
 
-/// Makes one attempt. If leadership ends meanwhile, the next leader starts again.
+/// Makes one attempt.
 pub(crate) async fn run(
-    ctx: &Context,
-    state: &State,
-    operation: &TalosOperation,
-) -> Result<Option<Duration>, PassError> {
-    let work = Box::pin(reconcile(ctx, state, operation));
-    ctx.stopping
-        .run_until_cancelled(work)
-        .await
-        .unwrap_or(Ok(None))
-}
-
-async fn reconcile(
     ctx: &Context,
     state: &State,
     operation: &TalosOperation,
@@ -46,34 +34,25 @@ async fn reconcile(
         return Ok(Some(delay));
     }
     let mut delay = ctx.settings.retry;
-    match attempt(ctx, state, operation).await? {
+    let (phase, reason, message, backup) = match attempt(ctx, state, operation).await? {
         Some(Outcome::Taken { backup, .. }) => {
             let message = format!("verified and stored as {}", backup.key);
-            report(
-                ctx,
-                operation,
-                Phase::Complete,
-                Reason::Verified,
-                &message,
-                Some(backup),
-            )
-            .await?;
+            (Phase::Complete, Reason::Verified, message, Some(backup))
         }
         Some(Outcome::Failed(failure)) => {
             delay = retries.fail(ctx);
             let (reason, cause, count) = (failure.reason(), failure.cause(), retries.failures);
-            let (phase, message) = if count >= ATTEMPTS || reason == Reason::BackupNotConfigured {
-                (Phase::Failed, cause)
+            if count >= ATTEMPTS || reason == Reason::BackupNotConfigured {
+                (Phase::Failed, reason, cause, None)
             } else {
-                (
-                    Phase::Pending,
-                    format!("attempt {count} of {ATTEMPTS} failed, retrying in {delay:?}: {cause}"),
-                )
-            };
-            report(ctx, operation, phase, reason, &message, None).await?;
+                let message =
+                    format!("attempt {count} of {ATTEMPTS} failed, retrying in {delay:?}: {cause}");
+                (Phase::Pending, reason, message, None)
+            }
         }
-        Some(Outcome::Listed(_)) | None => {}
-    }
+        Some(Outcome::Listed(_)) | None => return Ok(Some(delay)),
+    };
+    report(ctx, operation, phase, reason, &message, backup).await?;
     Ok(Some(delay))
 }
 
@@ -92,16 +71,9 @@ async fn attempt(
     let Some(cluster) = reread(&ctx.reader, &cluster).await? else {
         return Ok(Some(Outcome::Failed(Failure::NotConfigured)));
     };
-    if !report(
-        ctx,
-        operation,
-        Phase::Running,
-        Reason::BackingUp,
-        "taking, verifying and uploading a snapshot",
-        None,
-    )
-    .await?
-    {
+    let (phase, reason) = (Phase::Running, Reason::BackingUp);
+    let message = "taking, verifying and uploading a snapshot";
+    if !report(ctx, operation, phase, reason, message, None).await? {
         return Ok(None);
     }
     let machine = operation

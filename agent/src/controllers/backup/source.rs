@@ -99,13 +99,9 @@ pub(super) async fn candidates(
     for (machine, probed) in machines.iter().zip(probes) {
         let name = machine.name_any();
         if only.is_none_or(|only| only == name) {
-            match async {
-                probed?
-                    .catch_up(committed, ctx.settings.etcd_deadline)
-                    .await
-            }
-            .await
-            {
+            let limit = ctx.settings.etcd_deadline;
+            let current = async { probed?.catch_up(committed, limit).await };
+            match current.await {
                 Ok(source) => sources.push(source),
                 Err(cause) => causes.push(format!("{name}: {cause}")),
             }
@@ -113,11 +109,10 @@ pub(super) async fn candidates(
     }
     if sources.is_empty() {
         if causes.is_empty() {
-            causes.push(
-                only.map_or("no control plane is approved".to_owned(), |name| {
-                    format!("{name} is not an approved control plane")
-                }),
-            );
+            causes.push(match only {
+                Some(name) => format!("{name} is not an approved control plane"),
+                None => "no control plane is approved".to_owned(),
+            });
         }
         return Err(Failure::NoSource(causes));
     }

@@ -16,8 +16,7 @@ use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 use crate::runtime::requests::reread;
 use crate::runtime::time;
-use crate::status::events;
-use crate::status::{Conditions, write};
+use crate::status::{Conditions, events, write};
 
 pub(super) enum Outcome {
     /// The bucket was listed, and no backup was attempted.

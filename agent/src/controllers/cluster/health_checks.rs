@@ -34,10 +34,8 @@ pub async fn status(
 }
 
 fn has_work(ctx: &Context, cluster: &TalosCluster, machines: &[TalosMachine]) -> bool {
-    let operations = ctx.watched_operations(
-        &cluster.namespace().unwrap_or_default(),
-        &cluster.name_any(),
-    );
+    let namespace = cluster.namespace().unwrap_or_default();
+    let operations = ctx.watched_operations(&namespace, &cluster.name_any());
     let mut applied = machines.iter().filter_map(|m| m.condition(CONFIG_APPLIED));
     operations
         .iter()

@@ -12,8 +12,7 @@ use crate::probe::node::own_namespace;
 use crate::rollout;
 use crate::runtime::context::Context;
 use crate::safeguards::restore::{self, Assessment};
-use crate::status::write;
-use crate::status::{activity, events};
+use crate::status::{activity, events, write};
 use crate::upgrade::planner;
 
 /// One restore check, ready to be written to the cluster's status.

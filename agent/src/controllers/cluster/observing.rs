@@ -101,8 +101,7 @@ fn at_rest(ctx: &Context, namespace: &str, cluster: &str) -> String {
     const PROMISE: &str = "Ichor changes no machine and no Node";
     let mut machines = ctx.watched_of(namespace, cluster);
     machines.retain(|machine| machine.pending_installation().is_some());
-    let mut names: Vec<String> = machines.iter().map(|machine| machine.name_any()).collect();
-    names.sort();
+    let names: Vec<String> = machines.iter().map(|machine| machine.name_any()).collect();
     if names.is_empty() {
         return PROMISE.to_owned();
     }

@@ -18,9 +18,7 @@ use crate::runtime::deletion::delete_by_uid;
 use crate::runtime::errors::{is_conflict, is_not_found};
 use crate::runtime::table::Table;
 use crate::runtime::time;
-use crate::status::activity;
-use crate::status::finalizers;
-use crate::status::{Conditions, write};
+use crate::status::{Conditions, activity, finalizers, write};
 
 /// Runs one step of a teardown and returns the requeue delay.
 pub async fn reconcile(
@@ -69,11 +67,7 @@ pub async fn reconcile(
     }
     // From here on, the cluster's machines are deleted without checking the rules.
     let cluster = record_policy(ctx, cluster).await?;
-    let teardown = cluster
-        .status
-        .as_ref()
-        .and_then(|s| s.teardown.clone())
-        .unwrap_or_default();
+    let policy = teardown_of(&cluster).map(|t| t.policy).unwrap_or_default();
     let now = ctx.clock.now();
     let waited = now.saturating_sub(*started.get(&uid).get_or_init(|| now));
     let may_finish = waited < ctx.settings.teardown_wait;
@@ -87,9 +81,7 @@ pub async fn reconcile(
     let busy = may_finish && operations?.iter().any(under_way);
     // Finishing a removal that is past its etcd leave needs the remaining control planes, so keep
     // them while that is still allowed.
-    let asked = may_finish
-        && teardown.policy == DeletionPolicy::Orphan
-        && own.iter().any(|m| past_leave(m));
+    let asked = may_finish && policy == DeletionPolicy::Orphan && own.iter().any(|m| past_leave(m));
     let stays = |m: &TalosMachine| busy || asked && m.is_control_plane();
     let api: Api<TalosMachine> = Api::namespaced(ctx.client.clone(), &namespace);
     let mut refused = None;
@@ -110,7 +102,7 @@ pub async fn reconcile(
         let count = i32::try_from(remaining).unwrap_or(i32::MAX);
         let mut message = format!(
             "deleting the cluster (deletionPolicy {}): {} remaining",
-            teardown.policy.as_str(),
+            policy.as_str(),
             ichor_text::count(count, "machine")
         );
         if let Some((machine, error)) = &refused {
@@ -125,13 +117,9 @@ pub async fn reconcile(
             teardown.may_finish = may_finish;
             teardown.message.clone_from(&message);
         }
+        let reason = ClusterReason::TearingDown;
         let mut conditions = Conditions(&mut status.conditions, cluster.metadata.generation);
-        conditions.set(
-            READY,
-            ConditionStatus::False,
-            ClusterReason::TearingDown,
-            &message,
-        );
+        conditions.set(READY, ConditionStatus::False, reason, &message);
     })
     .await?;
     if let Some((_, error)) = refused {
@@ -139,6 +127,10 @@ pub async fn reconcile(
     }
     activity::wake_removals(ctx, &namespace, &name);
     Ok(Some(ctx.settings.retry.min(Duration::from_secs(5))))
+}
+
+fn teardown_of(cluster: &TalosCluster) -> Option<&TeardownStatus> {
+    cluster.status.as_ref()?.teardown.as_ref()
 }
 
 /// Whether the machine's removal has started an irreversible step.
@@ -149,13 +141,9 @@ fn past_leave(machine: &TalosMachine) -> bool {
 /// Records `deletionPolicy` when the deletion is first observed. After that, only a change to
 /// `Orphan` takes effect.
 async fn record_policy(ctx: &Context, cluster: TalosCluster) -> Result<TalosCluster, PassError> {
-    let recorded = cluster.status.as_ref().and_then(|s| s.teardown.as_ref());
     let policy = cluster.spec.deletion_policy;
-    let stands = match recorded {
-        None => false,
-        Some(recorded) => recorded.policy == policy || policy == DeletionPolicy::Reset,
-    };
-    if stands {
+    if teardown_of(&cluster).is_some_and(|t| t.policy == policy || policy == DeletionPolicy::Reset)
+    {
         return Ok(cluster);
     }
     let written = write(&ctx.client, &cluster, |status| {
@@ -188,7 +176,7 @@ async fn must_not(
             ),
         ));
     }
-    let begun = cluster.status.as_ref().and_then(|s| s.teardown.as_ref());
+    let begun = teardown_of(cluster);
     if cluster.spec.deletion_policy != DeletionPolicy::Reset
         || begun.is_some_and(|teardown| teardown.policy == DeletionPolicy::Orphan)
     {

@@ -29,14 +29,8 @@ pub async fn check(
         Ok(Some(settings)) if let Some(port) = settings.local_port => (settings, port),
         Ok(_) => return (pods(None).await, None),
         Err(error) => {
-            return (
-                pods(last_result(
-                    machine,
-                    ProbeError::Internal(error.to_string()),
-                ))
-                .await,
-                machine.api_server().cloned(),
-            );
+            let serving = last_result(machine, ProbeError::Internal(error.to_string()));
+            return (pods(serving).await, machine.api_server().cloned());
         }
     };
     let (result, addresses) = tokio::join!(probe(ctx, machine, port), talos.virtual_ips());
@@ -57,10 +51,8 @@ pub async fn check(
     status.terminates_watches = settings.has_flag("shutdown-watch-termination-grace-period");
     let cause = match result {
         Err(cause @ ProbeError::Internal(_)) => {
-            return (
-                pods(last_result(machine, cause)).await,
-                machine.api_server().map(|_| status),
-            );
+            let checked = pods(last_result(machine, cause)).await;
+            return (checked, machine.api_server().map(|_| status));
         }
         Err(cause @ ProbeError::Unreachable(_))
             if !status.probed || machine.consents(ACCEPT_CLOSED_PORT) =>

@@ -7,6 +7,7 @@ use ichor_api::conditions::{
 };
 use ichor_api::machine::{MachineIdentity, MaintenanceStatus, TalosMachineStatus};
 use ichor_api::migration::RULES_VERSION;
+use ichor_api::reason::Reason;
 use ichor_api::recovery::{BootWait, Recovery};
 use ichor_api::{ConditionStatus, TalosMachine};
 use ichor_rules::unique::Same;
@@ -20,12 +21,17 @@ use crate::runtime::time::stamp;
 use crate::status::Conditions;
 
 /// The status, reason and message of the condition `Joined`.
-pub type Joined = (ConditionStatus, ichor_api::reason::Reason, String);
+pub type Joined = (ConditionStatus, Reason, String);
+
+pub fn not_joined(reason: NotJoinedReason, message: &str) -> Joined {
+    (ConditionStatus::False, reason.into(), message.to_owned())
+}
 
 /// The result of probing a machine, before it is written to status.
+#[derive(Default)]
 pub struct Found {
-    pub ready: ConditionStatus,
-    pub reason: MachineReadyReason,
+    pub ready: bool,
+    pub reason: Reason,
     pub message: String,
     pub joined: Option<Joined>,
     pub identity: Option<MachineIdentity>,
@@ -58,27 +64,9 @@ pub struct Found {
 impl Found {
     pub fn not_ready(reason: MachineReadyReason, message: impl Into<String>) -> Self {
         Self {
-            ready: ConditionStatus::False,
-            reason,
+            reason: reason.into(),
             message: message.into(),
-            joined: None,
-            identity: None,
-            elsewhere: None,
-            unexpected_uuid: None,
-            talos_version: None,
-            kubernetes_version: None,
-            api_server_version: None,
-            api_server: None,
-            awaits_services: None,
-            lacks_admin: false,
-            maintenance: None,
-            platform: None,
-            powers_off: None,
-            system: None,
-            directories: None,
-            node_ready: None,
-            schedulable: None,
-            control_plane: None,
+            ..Self::default()
         }
     }
 
@@ -100,13 +88,9 @@ impl Found {
             ),
         };
         // The recorded identity belongs to the other TalosMachine, so this is not a voter.
-        let joined = (other.left.node_id.is_none() && machine.is_control_plane()).then(|| {
-            (
-                ConditionStatus::False,
-                NotJoinedReason::NeverVoter.into(),
-                "another TalosMachine manages this machine".to_owned(),
-            )
-        });
+        let why = "another TalosMachine manages this machine";
+        let joined = (other.left.node_id.is_none() && machine.is_control_plane())
+            .then(|| not_joined(NotJoinedReason::NeverVoter, why));
         Self {
             joined,
             identity: Some(other.left),
@@ -144,11 +128,8 @@ pub fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Fo
     }
     if let Some(waits) = found.awaits_services {
         let rules_version = RULES_VERSION;
-        let wait = status
-            .boot_wait
-            .take()
-            .unwrap_or(BootWait { rules_version });
-        status.boot_wait = waits.then_some(wait);
+        let wait = status.boot_wait.take();
+        status.boot_wait = waits.then(|| wait.unwrap_or(BootWait { rules_version }));
     }
     let plain = |version: String| one_line(&version, 64);
     if let Some(version) = found.talos_version {
@@ -181,7 +162,7 @@ pub fn apply(status: &mut TalosMachineStatus, generation: Option<i64>, found: Fo
         .as_ref()
         .and_then(control_plane::is_api_server_ready);
     let all = &mut status.conditions;
-    Conditions(all, generation).set(READY, found.ready, found.reason, &found.message);
+    Conditions(all, generation).set(READY, found.ready.into(), found.reason, &found.message);
     if let Some((joined, reason, message)) = found.joined {
         Conditions(all, generation).set(JOINED, joined, reason, &message);
     }

@@ -2,13 +2,14 @@
 
 use ichor_api::conditions::{JOINED, MachineReadyReason, NotJoinedReason};
 use ichor_api::machine::MachineIdentity;
+use ichor_api::reason::Reason;
 use ichor_api::{ConditionStatus, TalosMachine, names};
 use ichor_rules::etcd::ListedMember;
 use ichor_rules::owners::is_rejoining;
 use ichor_talos::recovery::ETCD_DIRECTORY;
 use ichor_talos::{CallError, TalosClient};
 
-use super::found::Joined;
+use super::found::{Joined, not_joined};
 use crate::probe::facts::Answer;
 use crate::probe::node::NodeSeen;
 use crate::probe::owner;
@@ -87,8 +88,8 @@ pub async fn membership(
 ) -> (Option<Joined>, Member) {
     let own = answered.member_id;
     let listed = own.and_then(|id| list.iter().find(|m| m.id == id));
-    let not_joined = |reason: NotJoinedReason, message: &str| {
-        let joined = (ConditionStatus::False, reason.into(), message.to_owned());
+    let never_voter = |message: &str| {
+        let joined = not_joined(NotJoinedReason::NeverVoter, message);
         (Some(joined), Member::Unhealthy)
     };
     if let Some(member) = listed {
@@ -98,17 +99,11 @@ pub async fn membership(
         identity.etcd_peer_urls.clone_from(&member.peer_urls);
         if member.learner {
             let message = "the machine's etcd member is a learner and cannot vote yet";
-            return not_joined(NotJoinedReason::NeverVoter, message);
+            return never_voter(message);
         }
         let message = format!("the machine is voting etcd member {id}");
-        return (
-            Some((
-                ConditionStatus::True,
-                ichor_api::reason::Reason::Member,
-                message,
-            )),
-            Member::Healthy,
-        );
+        let joined = (ConditionStatus::True, Reason::Member, message);
+        return (Some(joined), Member::Healthy);
     }
     let recorded = recorded_member(identity);
     if recorded.is_some_and(|id| list.iter().any(|m| m.id == id)) {
@@ -116,37 +111,28 @@ pub async fn membership(
         (None, Member::Unhealthy)
     } else if recorded.is_some() || machine.is(JOINED) {
         let message = "the machine is no longer an etcd member";
-        let (joined, member) = not_joined(NotJoinedReason::MemberGone, message);
+        let joined = not_joined(NotJoinedReason::MemberGone, message);
         // A member that has left has no data. One that is rejoining has new data.
         let was_stale = machine.ready_reason() == Some(MachineReadyReason::StaleEtcdData);
         let member = match client.directory(ETCD_DIRECTORY).await {
-            _ if is_rejoining(list, machine, taken) => member,
-            Ok(files) if files.is_empty() => member,
+            _ if is_rejoining(list, machine, taken) => Member::Unhealthy,
+            Ok(files) if files.is_empty() => Member::Unhealthy,
             Err(error) if !was_stale => Member::Unread(error),
             _ => Member::Stale,
         };
-        (joined, member)
+        (Some(joined), member)
     } else {
-        let message = "the machine has not joined etcd";
-        not_joined(NotJoinedReason::NeverVoter, message)
+        never_voter("the machine has not joined etcd")
     }
 }
 
 /// A worker has joined once its Node is registered.
 pub fn registration(node: Option<&NodeSeen>) -> Joined {
-    if node.is_some() {
-        (
-            ConditionStatus::True,
-            ichor_api::reason::Reason::Node,
-            "the Node is registered".to_owned(),
-        )
-    } else {
-        (
-            ConditionStatus::False,
-            NotJoinedReason::NotSeen.into(),
-            "the Node is not registered".to_owned(),
-        )
+    if node.is_none() {
+        return not_joined(NotJoinedReason::NotSeen, "the Node is not registered");
     }
+    let message = "the Node is registered";
+    (ConditionStatus::True, Reason::Node, message.to_owned())
 }
 
 /// The message for a healthy machine without a hardware UUID.

@@ -2,25 +2,18 @@
 
 use ichor_api::conditions::{MachineReadyReason, NotJoinedReason};
 use ichor_api::machine::MachineIdentity;
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, names};
+use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_rules::belonging::{Belonging, belonging};
 
-use super::found::Found;
+use super::found::{Found, not_joined};
 use crate::probe::facts::Answer;
-use crate::probe::node_name;
 use crate::runtime::context::Context;
-use crate::runtime::key::Key;
 
 /// Bounds the status of a machine that gets a new name at every boot.
 const FORMER_NAMES: usize = 32;
 
 /// The result for a machine that another TalosCluster or TalosMachine claims.
-pub fn conflict(
-    ctx: &Context,
-    key: &Key,
-    machine: &TalosMachine,
-    cluster: &TalosCluster,
-) -> Option<Found> {
+pub fn conflict(ctx: &Context, machine: &TalosMachine, cluster: &TalosCluster) -> Option<Found> {
     use MachineReadyReason as Reason;
     let identity = machine.identity();
     if let (Belonging::Replaced { .. }, Some(recorded)) =
@@ -30,7 +23,7 @@ pub fn conflict(
             Reason::ClusterReplaced,
             format!(
                 "TalosCluster {} was recreated after this machine was adopted (previous UID {recorded})",
-                key.cluster
+                machine.spec.cluster_ref.name
             ),
         ));
     }
@@ -77,8 +70,8 @@ pub fn mismatch(machine: &TalosMachine, answered: &Answer) -> Option<Found> {
         );
         // Otherwise the quorum rule would count this worker, and could refuse the object's deletion.
         if answered.machine_type == "worker" && identity.node_id.is_none() {
-            let (reason, message) = (NotJoinedReason::NeverVoter, "the machine is a worker");
-            found.joined = Some((ConditionStatus::False, reason.into(), message.to_owned()));
+            let message = "the machine is a worker";
+            found.joined = Some(not_joined(NotJoinedReason::NeverVoter, message));
         }
         return Some(found);
     }
@@ -107,7 +100,8 @@ pub fn current(
     identity.machine_type = Some(answered.machine_type.clone());
     identity.cluster_uid = Some(cluster.metadata.uid.clone().unwrap_or_default());
     identity.address = Some(machine.spec.address.clone());
-    let name = node_name_of(machine, answered.node_name.as_deref());
+    let reported = answered.node_name.clone().or(identity.node_name.clone());
+    let name = machine.spec.node_name.clone().or(reported);
     // Only a Node that has registered can have volumes.
     let old = identity
         .node_name
@@ -119,13 +113,4 @@ pub fn current(
     former.drain(..former.len().saturating_sub(FORMER_NAMES));
     identity.node_name = name;
     identity
-}
-
-fn node_name_of(machine: &TalosMachine, answered: Option<&str>) -> Option<String> {
-    machine
-        .spec
-        .node_name
-        .clone()
-        .or_else(|| answered.map(str::to_owned))
-        .or_else(|| node_name(machine, None))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ichor_api::conditions::MachineReadyReason;
 use ichor_api::machine::MachineIdentity;
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_rules::owners::member_id_of;
 use ichor_rules::roles::Ability;
 use ichor_talos::TalosClient;
@@ -49,7 +49,7 @@ pub async fn look(
             ),
         ));
     };
-    if let Some(found) = identity::conflict(ctx, key, machine, &cluster) {
+    if let Some(found) = identity::conflict(ctx, machine, &cluster) {
         return Ok(found);
     }
     let config = match ctx.credentials.talos(&cluster).await {
@@ -83,7 +83,7 @@ pub async fn look(
             }
             return Ok(found);
         }
-        Err(error) => unanswered(ctx, key, machine, &cluster, machine.identity(), error).await,
+        Err(error) => unanswered(ctx, key, machine, &cluster, error).await,
     };
     Ok(Box::pin(moved::explain(ctx, machine, &cluster, &config, found)).await)
 }
@@ -117,22 +117,19 @@ async fn identified(
     }
 
     let (joined, member) = if control_plane {
-        Box::pin(etcd_member(
+        let member = etcd_member(
             ctx,
-            key,
             (machine, client),
             cluster,
             config,
             &answered,
             &mut identity,
-        ))
-        .await
+        );
+        Box::pin(member).await
     } else {
         // If the Node could not be read, keep the recorded condition.
-        (
-            unread.is_none().then(|| registration(node.as_ref())),
-            Member::Healthy,
-        )
+        let joined = unread.is_none().then(|| registration(node.as_ref()));
+        (joined, Member::Healthy)
     };
 
     let (mut reason, mut message) = readiness(
@@ -153,7 +150,8 @@ async fn identified(
         reason = Reason::NoHardwareUUID;
         message = lacks_uuid(machine, &answered);
     }
-    if matches!(reason, Reason::Healthy | Reason::NoHardwareUUID)
+    let is_ready = matches!(reason, Reason::Healthy | Reason::NoHardwareUUID);
+    if is_ready
         && let Some(node) = &node
         && let Some(by) = &node.cordoned_by
         && clear_stale_cordon(ctx, key, cluster, identity.node_name.as_deref(), by).await?
@@ -183,8 +181,8 @@ async fn identified(
         (None, None)
     };
     Ok(Found {
-        ready: ConditionStatus::from(matches!(reason, Reason::Healthy | Reason::NoHardwareUUID)),
-        reason,
+        ready: is_ready,
+        reason: reason.into(),
         message,
         joined,
         identity: Some(identity),
@@ -198,22 +196,18 @@ async fn identified(
             .filter(|waits| *waits || answered.running),
         lacks_admin,
         kubernetes_version: node.map(|n| n.kubelet_version),
-        elsewhere: None,
-        unexpected_uuid: None,
-        maintenance: None,
         platform: Some(answered.version.platform),
         system,
-        directories: None,
         powers_off: source.ok().map(|platform| may_reconfigure(&platform)),
         node_ready,
         control_plane,
+        ..Found::default()
     })
 }
 
 /// The membership of a control plane, and the state of its etcd member.
 async fn etcd_member(
     ctx: &Context,
-    key: &Key,
     (machine, client): (&TalosMachine, &TalosClient),
     cluster: &TalosCluster,
     config: &Arc<TalosConfig>,
@@ -221,7 +215,7 @@ async fn etcd_member(
     identity: &mut MachineIdentity,
 ) -> (Option<Joined>, Member) {
     let id = answered.member_id.or(recorded_member(identity));
-    let mut others = ctx.watched_of(&key.namespace, &key.cluster);
+    let mut others = ctx.watched_in(cluster);
     others.retain(|m| m.is_control_plane() && m.metadata.name != machine.metadata.name);
     let taken: Vec<_> = others.iter().filter_map(|m| member_id_of(m)).collect();
     let mut was_stale = false;

@@ -59,12 +59,7 @@ async fn locate(
     if same_address(&address, &machine.spec.address) {
         return None;
     }
-    let answer = who(
-        &ctx.connect(config, &address).ok()?,
-        false,
-        ctx.settings.etcd_deadline,
-    )
-    .await
-    .ok()?;
+    let client = ctx.connect(config, &address).ok()?;
+    let answer = who(&client, false, ctx.settings.etcd_deadline).await.ok()?;
     (recorded.node_id == Some(answer.node_id)).then_some(address)
 }

@@ -2,13 +2,13 @@
 
 use ichor_api::common::one_line;
 use ichor_api::conditions::{JOINED, MachineReadyReason, NotJoinedReason};
-use ichor_api::machine::{MachineIdentity, MaintenanceStatus};
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine};
+use ichor_api::machine::MaintenanceStatus;
+use ichor_api::{TalosCluster, TalosMachine};
 use ichor_talos::maintenance::{Maintenance, meet};
 use ichor_talos::model::Disk;
 use ichor_talos::{CallError, TalosClient};
 
-use super::found::Found;
+use super::found::{Found, not_joined};
 use crate::probe::NoAnswer;
 use crate::probe::node::{is_down, node};
 use crate::runtime::context::Context;
@@ -26,12 +26,8 @@ pub async fn unmanaged(ctx: &Context, machine: &TalosMachine) -> Option<Found> {
     if !machine.spec.approved && !machine.has_finalizer() {
         let mut found =
             Found::not_ready(Reason::NotApproved, "the machine is waiting for approval");
-        let met = meet(
-            &ctx.network,
-            &machine.spec.address,
-            ctx.settings.etcd_deadline,
-        );
-        if let Ok((seen, client)) = met.await {
+        let (address, deadline) = (&machine.spec.address, ctx.settings.etcd_deadline);
+        if let Ok((seen, client)) = meet(&ctx.network, address, deadline).await {
             found.maintenance = Some(shown(seen, &client).await);
         }
         return Some(found);
@@ -58,10 +54,10 @@ pub async fn unanswered(
     key: &Key,
     machine: &TalosMachine,
     cluster: &TalosCluster,
-    identity: MachineIdentity,
     answer: NoAnswer,
 ) -> Found {
     use MachineReadyReason as Reason;
+    let identity = machine.identity();
     let silent =
         matches!(&answer, NoAnswer::Failed(error) if !matches!(error, CallError::Credentials(_)));
     let read = node(ctx, cluster, identity.node_name.as_deref()).await;
@@ -112,11 +108,8 @@ pub async fn unanswered(
     };
     let recorded = machine.condition(JOINED).is_some();
     if never_voter && !recorded {
-        found.joined = Some((
-            ConditionStatus::False,
-            NotJoinedReason::NotSeen.into(),
-            "the agent has not reached the machine's Talos API yet".into(),
-        ));
+        let message = "the agent has not reached the machine's Talos API yet";
+        found.joined = Some(not_joined(NotJoinedReason::NotSeen, message));
     }
     found
 }
