@@ -163,18 +163,13 @@ impl<'a> Safeguards<'a> {
         let duplicate = if disruption != Disruption::Remove || !self.machine.is_control_plane() {
             reported_duplicate(cluster).map(str::to_owned)
         } else if let Some(members) = members.filter(|_| self.lists_clusters) {
-            duplicate_of(
-                &ctx.reader.list_all::<TalosCluster>().await?,
-                cluster,
-                members,
-            )
+            let clusters = ctx.reader.list_all::<TalosCluster>().await?;
+            duplicate_of(&clusters, cluster, members)
         } else {
             None
         };
-        let (namespace, cluster_name) = (
-            &cluster.namespace().unwrap_or_default(),
-            &cluster.name_any(),
-        );
+        let namespace = &cluster.namespace().unwrap_or_default();
+        let cluster_name = &cluster.name_any();
         let (mut machines, mut operations) = (Vec::new(), Vec::new());
         if self.waits_for_others && needs(Safeguard::Alone) {
             machines = ctx.watched_of(namespace, cluster_name);

@@ -3,23 +3,23 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use ichor_k8s::json::items;
 use ichor_machine_config::patch_text::documents;
-use serde_json::Value;
 
 /// The addresses that only one machine may have. Machines can share link-local addresses, and those
 /// of dummy and loopback links.
 pub(super) fn static_addresses(text: &str) -> BTreeSet<IpAddr> {
     let documents = documents(text).unwrap_or_default();
     let links = documents.iter().flat_map(|(_, document)| {
-        let interfaces = items(&document["machine"]["network"]["interfaces"]);
+        let interfaces = items(document, "/machine/network/interfaces");
         let interfaces =
             interfaces.filter(|link| link["dummy"] != true && link["interface"] != "lo");
         let is_link = document["kind"] != "DummyLinkConfig" && document["name"] != "lo";
         interfaces
-            .flat_map(|link| items(&link["vlans"]).chain([link]))
+            .flat_map(|link| items(link, "/vlans").chain([link]))
             .chain(is_link.then_some(document))
     });
-    let prefixes = links.flat_map(|link| items(&link["addresses"]).chain([&link["cidr"]]));
+    let prefixes = links.flat_map(|link| items(link, "/addresses").chain([&link["cidr"]]));
     prefixes
         .filter_map(|item| {
             item.get("address")
@@ -35,10 +35,6 @@ pub(super) fn static_addresses(text: &str) -> BTreeSet<IpAddr> {
             IpAddr::V6(address) => !address.is_unicast_link_local(),
         })
         .collect()
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }
 
 #[cfg(test)]

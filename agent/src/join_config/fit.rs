@@ -84,9 +84,8 @@ pub fn adapt(text: &str, fit: &Fit<'_>) -> Result<String, Misfit> {
     if fit.role == MachineRole::ControlPlane && !has_etcd_ca(&file) {
         return Err(Misfit::NoEtcdCa);
     }
-    let like = fit.like.and_then(File::read);
-    if let Some(like) = &like {
-        check_cluster(&file, like)?;
+    if let Some(like) = fit.like.and_then(File::read) {
+        check_cluster(&file, &like)?;
     }
     let text = match fit.like {
         Some(peer) => with_images(text, peer, fit.role)?,
@@ -231,14 +230,10 @@ fn named(text: &str, name: &str) -> Option<String> {
             None => Some(text),
         };
     }
-    let mut text = text.to_owned();
-    if !text.ends_with('\n') {
-        text.push('\n');
-    }
-    text.push_str("---\napiVersion: v1alpha1\nkind: HostnameConfig\nhostname: ");
-    text.push_str(name);
-    text.push('\n');
-    Some(text)
+    let end = if text.ends_with('\n') { "" } else { "\n" };
+    Some(format!(
+        "{text}{end}---\napiVersion: v1alpha1\nkind: HostnameConfig\nhostname: {name}\n"
+    ))
 }
 
 #[cfg(test)]

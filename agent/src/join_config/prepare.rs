@@ -177,14 +177,8 @@ pub(crate) async fn configuration(
     let unique = check_addresses(ctx, machine, machines, credentials, &prepared.text);
     unique.await.map_err(misfit)?;
     others.retain(|other| other.spec.role == machine.spec.role);
-    let missing = Box::pin(network::missing(
-        ctx,
-        machine,
-        &others,
-        credentials,
-        &prepared.text,
-    ))
-    .await?;
+    let missing = network::missing(ctx, machine, &others, credentials, &prepared.text);
+    let missing = Box::pin(missing).await?;
     if !missing.is_empty() {
         return Err(Error::Network(ichor_rules::deletion::list(&missing)));
     }
@@ -258,18 +252,16 @@ pub(super) async fn running_configuration(
     credentials: &TalosConfig,
     peer: &TalosMachine,
 ) -> Result<String, Error> {
-    let read = async {
-        let client = ctx.connect(credentials, &peer.spec.address)?;
-        Some(client.configuration().await?)
-            .filter(|text| !ichor_machine_config::virtual_ip::is_withdrawn(text))
-            .ok_or_else(|| {
-                ichor_talos::CallError::Unreachable(
-                    "the machine is handing over its virtual IP".to_owned(),
-                )
-            })
-    };
-    read.await
-        .map_err(|error| Error::Peer(peer.name_any(), error))
+    let failed = |error| Error::Peer(peer.name_any(), error);
+    let client = ctx
+        .connect(credentials, &peer.spec.address)
+        .map_err(failed)?;
+    let text = client.configuration().await.map_err(failed)?;
+    if ichor_machine_config::virtual_ip::is_withdrawn(&text) {
+        let cause = "the machine is handing over its virtual IP";
+        return Err(failed(CallError::Unreachable(cause.to_owned())));
+    }
+    Ok(text)
 }
 
 fn healthy(machines: &[TalosMachine]) -> impl Iterator<Item = &TalosMachine> {

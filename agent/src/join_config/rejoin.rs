@@ -36,12 +36,8 @@ pub async fn rule(
     };
     let name = machine.name_any();
     let message = format!("{name} is not wiped until it can rejoin the cluster: {error}");
-    Ok(Some(Check::wait(
-        Rule::Rejoin,
-        BlockedReason::CannotRejoin,
-        None,
-        message,
-    )))
+    let reason = BlockedReason::CannotRejoin;
+    Ok(Some(Check::wait(Rule::Rejoin, reason, None, message)))
 }
 
 /// Keeps `status.rejoinCheck` in step with its annotation, and returns the stored machine. Makes no
@@ -61,32 +57,25 @@ pub async fn answer(
     }
     let mut result = None;
     if let Some(token) = requested {
-        let checked = evaluate(ctx, key, &machine).await?;
+        let checked = match key.read_cluster(ctx).await? {
+            Some(cluster) => {
+                let machines = ctx.reader.machines_of(&key.namespace, &key.cluster).await?;
+                let checked = check(ctx, &machine, &cluster, &machines).await;
+                checked.map_err(|error| error.to_string())
+            }
+            None => Err("its TalosCluster does not exist".to_owned()),
+        };
+        let name = &key.name;
         result = Some(RejoinCheck {
             token: token.to_owned(),
             passed: checked.is_ok(),
-            message: checked.map_or_else(
-                |why| why,
-                |unchecked| unchecked.unwrap_or_default().to_owned(),
-            ),
+            message: match checked {
+                Ok(unchecked) => unchecked.unwrap_or_default().to_owned(),
+                Err(cause) => one_line(&format!("{name} failed the join check: {cause}"), MESSAGE),
+            },
         });
     }
     Ok(write(&ctx.client, &machine, |status| status.rejoin_check = result).await?)
-}
-
-/// The result of [`check`], with the error as a message.
-async fn evaluate(
-    ctx: &Context,
-    key: &Key,
-    machine: &TalosMachine,
-) -> Result<Result<Unchecked, String>, PassError> {
-    let cluster = key.read_cluster(ctx).await?;
-    let Some(cluster) = cluster else {
-        return Ok(Err(refusal(machine, "its TalosCluster does not exist")));
-    };
-    let machines = ctx.reader.machines_of(&key.namespace, &key.cluster).await?;
-    let checked = check(ctx, machine, &cluster, &machines).await;
-    Ok(checked.map_err(|error| refusal(machine, error)))
 }
 
 /// What a passed check could not tell.
@@ -133,9 +122,4 @@ async fn check(
     Ok(Some(
         "whether Talos accepts the join configuration, because no member with this role and Talos version could be asked",
     ))
-}
-
-fn refusal(machine: &TalosMachine, cause: impl std::fmt::Display) -> String {
-    let name = machine.name_any();
-    one_line(&format!("{name} failed the join check: {cause}"), MESSAGE)
 }

@@ -11,6 +11,7 @@ use ichor_rules::peers::Outage;
 use ichor_talos::{CallError, TalosClient};
 use ichor_text::printable;
 use ichor_upgrade::kubernetes::Component;
+use itertools::Itertools as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -91,13 +92,10 @@ pub async fn check(
         }
     }
     let is_outdated = |problem: &&str| ready.iter().any(|pod| problem.starts_with(pod));
-    let lacks: Vec<_> = answer
-        .lacks
-        .split(", ")
-        .filter(|problem| !is_outdated(problem))
-        .collect();
+    let problems = answer.lacks.split(", ");
+    let lacks = problems.filter(|problem| !is_outdated(problem)).join(", ");
     let pods = async {
-        static_pods(&lacks.join(", "))?;
+        static_pods(&lacks)?;
         api_server(&mirror_pods(client, "k8s-app=kube-apiserver").await?, node)
     };
     match (pods.await, serving) {
@@ -218,14 +216,11 @@ pub fn condition(checked: &Result<(), NotReady>) -> (ConditionStatus, ControlPla
 }
 
 fn static_pods(unmet: &str) -> Result<(), NotReady> {
-    let problems: Vec<&str> = unmet
-        .split(", ")
-        .filter(|problem| is_component(problem))
-        .collect();
+    let problems = unmet.split(", ").filter(|p| is_component(p)).join(", ");
     if problems.is_empty() {
         return Ok(());
     }
-    Err(NotReady::StaticPods(problems.join(", ")))
+    Err(NotReady::StaticPods(problems))
 }
 
 /// Talos reports only the pods that the kubelet already knows, so a new control plane passes its

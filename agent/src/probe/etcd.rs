@@ -21,6 +21,7 @@ use ichor_talos::config::TalosConfig;
 use ichor_talos::error::CallError;
 use ichor_talos::maintenance;
 use ichor_talos::model::{EtcdAlarm, EtcdMember};
+use itertools::Itertools as _;
 
 pub use self::lists::{History, members_for};
 use crate::runtime::commands::talosctl;
@@ -280,8 +281,7 @@ async fn query(
 fn names_several_leaders(answers: &[NodeAnswer]) -> bool {
     let reports = answers.iter().filter_map(|a| a.report.as_ref().ok());
     let mut leaders = reports.map(|r| r.leader).filter(|leader| *leader != 0);
-    let first = leaders.next();
-    leaders.any(|other| Some(other) != first)
+    !leaders.all_equal()
 }
 
 /// Why no member list can be used, for each endpoint.
@@ -294,11 +294,8 @@ fn without_list(
         return vec![("etcd".to_owned(), split.to_string())];
     }
     let differing = lists.iter().map(|(answer, list)| {
-        let members: Vec<_> = list.iter().map(ToString::to_string).collect();
-        (
-            answer.address.clone(),
-            format!("lists {}", members.join(", ")),
-        )
+        let members = list.iter().join(", ");
+        (answer.address.clone(), format!("lists {members}"))
     });
     let failed = answers.iter().filter_map(|answer| {
         let cause = match answer.list.as_ref()? {

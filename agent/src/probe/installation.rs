@@ -83,6 +83,10 @@ impl System {
             .into_iter()
             .flatten()
             .map(|(name, _)| name.as_str());
+        let endangered_if = |applies: bool| {
+            let names = applies.then(|| endangered(install, &image.schematic_text));
+            names.unwrap_or_default()
+        };
         let facts = InstallerFacts {
             boot_id: one_line(boot_id, 128),
             extensions: extensions.map(|name| one_line(name, 128)).collect(),
@@ -94,19 +98,10 @@ impl System {
                 .filter(|image| !image.is_empty())
                 .map(|image| one_line(image, 512)),
             signed_image: Some(image.signed),
-            endangered_kernel_args: if has_legacy_command_line {
-                endangered(install, &image.schematic_text)
-            } else {
-                Vec::new()
-            },
-            legacy_endangered_kernel_args: if may_ignore_image
-                && !install.is_object()
-                && is_before_default
-            {
-                endangered(install, &image.schematic_text)
-            } else {
-                Vec::new()
-            },
+            endangered_kernel_args: endangered_if(has_legacy_command_line),
+            legacy_endangered_kernel_args: endangered_if(
+                may_ignore_image && !install.is_object() && is_before_default,
+            ),
             overlay: overlay(&image.schematic_text),
             ignores_schematic_kernel_args: has_legacy_command_line,
             outdated_etcd_args: bounded(
@@ -117,15 +112,13 @@ impl System {
             ..InstallerFacts::default()
         };
         let (version, platform) = (one_line(&version.tag, 64), one_line(&version.platform, 64));
-        Ok((
-            Self {
-                version,
-                platform,
-                facts,
-                wiped: super::volumes::wiped(&documents),
-            },
-            active,
-        ))
+        let system = Self {
+            version,
+            platform,
+            facts,
+            wiped: super::volumes::wiped(&documents),
+        };
+        Ok((system, active))
     }
 
     /// Reads the system only if the machine has booted, or its status has a fact that is expected to change.
@@ -218,10 +211,8 @@ impl System {
 
 /// The storage version of the machine's etcd member, if that responds.
 pub async fn storage_version(talos: &TalosClient) -> Option<String> {
-    Some(one_line(
-        &talos.etcd_status().await.ok()?.storage_version,
-        32,
-    ))
+    let status = talos.etcd_status().await.ok()?;
+    Some(one_line(&status.storage_version, 32))
 }
 
 /// The names of the arguments that the installer would drop from GRUB's command line. Values may be secret.

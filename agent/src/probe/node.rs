@@ -44,11 +44,9 @@ pub(crate) async fn node(
     cluster: &TalosCluster,
     name: Option<&str>,
 ) -> Result<Option<NodeSeen>, NodeError> {
-    let client = ctx.credentials.kubernetes(cluster).await;
-    let reader = ichor_k8s::DirectReader::new(client?);
+    let reader = ichor_k8s::DirectReader::new(ctx.credentials.kubernetes(cluster).await?);
     let Some(name) = name else { return Ok(None) };
-    let node = reader.get_cluster::<Node>(name).await;
-    let Some(node) = node? else {
+    let Some(node) = reader.get_cluster::<Node>(name).await? else {
         return Ok(None);
     };
     let (ready, schedulable) = (is_ready(&node), schedulable(&node));
@@ -97,11 +95,8 @@ pub(crate) fn set_conditions(
             }
             SchedulableReason::Tainted => "the Node has a NoSchedule or NoExecute taint",
         };
-        (
-            reason == SchedulableReason::AcceptsPods,
-            Reason::from(reason),
-            message,
-        )
+        let accepts_pods = reason == SchedulableReason::AcceptsPods;
+        (accepts_pods, Reason::from(reason), message)
     });
     for (type_, state) in [(NODE_READY, ready), (SCHEDULABLE, schedulable)] {
         if let Some((status, reason, message)) = state {
@@ -114,8 +109,7 @@ pub(crate) fn set_conditions(
 
 /// The agent's namespace if the agent runs in `cluster`. Otherwise empty, which matches no pod.
 pub fn own_namespace<'c>(ctx: &'c Context, cluster: Option<&TalosCluster>) -> &'c str {
-    let kubernetes = cluster.and_then(|c| c.spec.kubernetes.as_ref());
-    match kubernetes.and_then(|k| k.credentials_secret_ref.as_ref()) {
+    match cluster.and_then(TalosCluster::kubeconfig_secret) {
         Some(_) => "",
         None => &ctx.instance.pod_namespace,
     }

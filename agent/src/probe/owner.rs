@@ -171,21 +171,16 @@ async fn answers_as(
     machine: &TalosMachine,
     node_id: Option<&String>,
 ) -> bool {
-    node_id.is_some() && answer(ctx, clusters, machine).await.as_ref() == node_id
-}
-
-async fn answer(
-    ctx: &Context,
-    clusters: &[TalosCluster],
-    machine: &TalosMachine,
-) -> Option<String> {
-    let cluster = clusters.iter().find(|cluster| {
-        cluster.metadata.namespace == machine.metadata.namespace
-            && cluster.metadata.name.as_ref() == Some(&machine.spec.cluster_ref.name)
-    })?;
-    let config = ctx.credentials.talos(cluster).await.ok()?;
-    let client = ctx.connect(&config, &machine.spec.address).ok()?;
-    client.identity().await.ok()
+    let answer = async {
+        let cluster = clusters.iter().find(|cluster| {
+            cluster.metadata.namespace == machine.metadata.namespace
+                && cluster.metadata.name.as_ref() == Some(&machine.spec.cluster_ref.name)
+        })?;
+        let config = ctx.credentials.talos(cluster).await.ok()?;
+        let client = ctx.connect(&config, &machine.spec.address).ok()?;
+        client.identity().await.ok()
+    };
+    node_id.is_some() && answer.await.as_ref() == node_id
 }
 
 /// The command that assigns a hardware UUID to a machine whose board has none or shares one.

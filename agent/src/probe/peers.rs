@@ -4,8 +4,7 @@ use futures::future::join_all;
 use ichor_api::TalosMachine;
 use ichor_k8s::DirectReader;
 use ichor_k8s::reader::ReadError;
-use ichor_rules::peers::Outage;
-use ichor_rules::peers::{Concern, Peers, is_peer};
+use ichor_rules::peers::{Concern, Outage, Peers, is_peer};
 use ichor_talos::config::TalosConfig;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Client, ResourceExt as _};
@@ -72,10 +71,8 @@ async fn probe(
     let deadline = ctx.settings.etcd_deadline;
     let talos = ctx.connect(config, &machine.spec.address).ok()?;
     let answer = who(&talos, false, deadline).await.ok()?;
-    Some((
-        answer,
-        Box::pin(api_server::serving(ctx, machine, &talos)).await,
-    ))
+    let serving = Box::pin(api_server::serving(ctx, machine, &talos)).await;
+    Some((answer, serving))
 }
 
 async fn concern(

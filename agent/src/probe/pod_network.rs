@@ -33,12 +33,8 @@ pub async fn reachable(ctx: &Context, node: &str) -> Result<Vec<PodEndpoint>, Re
     found.extend(responding(ctx, preferred).await);
     if !has_path(ctx, &found, node) {
         let operator = if node == own.node_name { "!=" } else { "=" };
-        let others = list(
-            ctx,
-            None,
-            all().fields(&format!("spec.nodeName{operator}{node}")),
-        )
-        .await?;
+        let params = all().fields(&format!("spec.nodeName{operator}{node}"));
+        let others = list(ctx, None, params).await?;
         found.extend(responding(ctx, others).await);
     }
     Ok(found)
@@ -108,9 +104,6 @@ async fn responds(ctx: &Context, pod: &PodEndpoint) -> bool {
         return false;
     };
     let result = tokio::time::timeout(TIMEOUT, (ctx.open_tcp)(address)).await;
-    result.is_ok_and(|opened| {
-        opened
-            .err()
-            .is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
-    })
+    let result = result.map(|opened| opened.map_err(|error| error.kind()));
+    matches!(result, Ok(Ok(()) | Err(ErrorKind::ConnectionRefused)))
 }

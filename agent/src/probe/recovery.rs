@@ -40,10 +40,8 @@ pub async fn read(
     machine: &TalosMachine,
     name: &str,
 ) -> Result<Option<standing::Node>, PassError> {
-    let (reader, limit) = (
-        DirectReader::new(client.clone()),
-        DrainLimits::default().read,
-    );
+    let reader = DirectReader::new(client.clone());
+    let limit = DrainLimits::default().read;
     let (node, pods) = tokio::join!(
         Box::pin(reader.get_cluster::<Node>(name)),
         Box::pin(pods_on(client, name, limit))

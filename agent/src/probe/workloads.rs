@@ -295,13 +295,8 @@ fn last_run(container: &ContainerStatus) -> Option<Duration> {
         return None;
     }
     let run = last.and_then(|last| {
-        Some(
-            last.finished_at
-                .as_ref()?
-                .0
-                .duration_since(last.started_at.as_ref()?.0)
-                .unsigned_abs(),
-        )
+        let (start, end) = (last.started_at.as_ref()?, last.finished_at.as_ref()?);
+        Some(end.0.duration_since(start.0).unsigned_abs())
     });
     Some(run.filter(|run| *run < RECENT).unwrap_or_default())
 }

@@ -10,7 +10,6 @@ mod evidence;
 #[cfg(test)]
 mod tests;
 
-use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, RESTORED};
 use ichor_api::migration::HOLD_CAUSE;
 use ichor_api::obstacle::Obstacle;
@@ -79,23 +78,19 @@ pub(super) async fn check_cluster(
     let Some(cluster) = cluster else {
         return Ok(());
     };
-    if let (Some(_), Some(status)) = (cluster.restore_hold(), &cluster.status) {
-        let message = find_condition(&status.conditions, RESTORED).map(|c| c.message.clone());
+    if cluster.restore_hold().is_some() {
+        let message = cluster.condition(RESTORED).map(|c| c.message.clone());
         return Err(Hold::Recorded(message.unwrap_or_default()));
     }
     if let Some(message) = cluster.untrusted_etcd() {
         return Err(Hold::MultipleClusters(message.to_owned()));
     }
-    match evidence::suspicion(ctx, cluster).await? {
-        None => Ok(()),
-        Some(suspicion) => {
-            ctx.wake_cluster(
-                &cluster.namespace().unwrap_or_default(),
-                &cluster.name_any(),
-            );
-            Err(Hold::Suspected(suspicion))
-        }
-    }
+    let Some(suspicion) = evidence::suspicion(ctx, cluster).await? else {
+        return Ok(());
+    };
+    let namespace = cluster.namespace().unwrap_or_default();
+    ctx.wake_cluster(&namespace, &cluster.name_any());
+    Err(Hold::Suspected(suspicion))
 }
 
 /// Removes the boots that `operation` has ended from the record. Only the operation explains why they
@@ -112,10 +107,8 @@ pub(crate) async fn forget_boots(
     if ended.is_empty() {
         return Ok(());
     }
-    let (namespace, name) = (
-        operation.namespace().unwrap_or_default(),
-        &operation.spec.cluster_ref.name,
-    );
+    let namespace = operation.namespace().unwrap_or_default();
+    let name = &operation.spec.cluster_ref.name;
     let Some(cluster) = ctx.reader.get::<TalosCluster>(&namespace, name).await? else {
         return Ok(());
     };

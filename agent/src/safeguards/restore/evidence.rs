@@ -109,12 +109,13 @@ async fn read(
         if let Some(config) = &config
             && let Ok(client) = ctx.connect(config, &machine.spec.address)
         {
-            responses.push(read_one(machine.name_any(), client));
+            let name = machine.name_any();
+            responses.push(async move { (name, read_one(client).await) });
         }
     }
     let history = History::of(Some(cluster));
     let mut leaders = BTreeMap::new();
-    while let Some((machine, boot_id, leader)) = responses.next().await {
+    while let Some((machine, (boot_id, leader))) = responses.next().await {
         if boot_id == Ok(None) {
             // The machine responds, but the talosconfig's roles cannot read its boot ID.
             evidence.boots.remove(&machine);
@@ -144,15 +145,8 @@ async fn read(
     evidence
 }
 
-/// Returns the machine's name, its boot ID, and its member ID and raft index if it is the leader.
-async fn read_one(
-    machine: String,
-    client: TalosClient,
-) -> (
-    String,
-    Result<Option<String>, CallError>,
-    Option<(u64, i64)>,
-) {
+/// Returns the machine's boot ID, and its member ID and raft index if it is the leader.
+async fn read_one(client: TalosClient) -> (Result<Option<String>, CallError>, Option<(u64, i64)>) {
     let raft_index = async {
         // Talos does not respond to a status request while etcd is down.
         let service = client.service("etcd").await.ok()??;
@@ -163,8 +157,7 @@ async fn read_one(
         let index = i64::try_from(status.raft_index).ok()?;
         (status.leader == Some(status.member_id)).then_some((status.member_id.0, index))
     };
-    let (boot_id, raft_index) = tokio::join!(client.readable_boot_id(), raft_index);
-    (machine, boot_id, raft_index)
+    tokio::join!(client.readable_boot_id(), raft_index)
 }
 
 /// The boot IDs to which Ichor has sent a reboot or shutdown.
