@@ -381,9 +381,10 @@ async fn official_talos_client_reads_and_resets_a_simulated_machine() {
         json!({"hardwareUUID": before.hardware_uuid, "stage": "maintenance", "version": "v1.14.1"})
     );
     assert_eq!(report["etcdStatusThen"], "Unimplemented");
-    let ours = ichor_talos::maintenance::probe_within(&address, SOON)
-        .await
-        .unwrap();
+    let (ours, _) =
+        ichor_talos::maintenance::meet(&ichor_talos::Network::default(), &address, SOON)
+            .await
+            .unwrap();
     assert_eq!(ours.hardware_uuid, before.hardware_uuid);
 }
 

@@ -80,7 +80,6 @@ pub async fn clear_abandoned(
             Ok(())
         }
         Written::Not(None, _) => Ok(()),
-        Written::Not(Some(_), LeaseError::Conflict) => Err(LeaseError::Conflict.into()),
         Written::Not(Some(_), error) => Err(error.into()),
     }
 }

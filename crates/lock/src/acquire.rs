@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use tracing::{info, warn};
 
 use crate::protocol::{self, Basis, Decision, Tenure};
@@ -37,7 +38,7 @@ pub enum AcquireError {
     #[error("waiting for a control plane membership change to finish: {0}")]
     Transitioning(String),
     /// Another operation's irreversible call has an unknown outcome that cannot be settled yet.
-    #[error("waiting for the result of another operation's Talos request: {}", unsettled_text(.0))]
+    #[error("waiting for the result of another operation's Talos request: {}", .0.iter().format("; "))]
     Unsettled(Vec<UnsettledIntent>),
     /// The cluster's state could not be read.
     #[error("cannot acquire the cluster lock while the cluster's state is unknown: {0}")]
@@ -65,22 +66,6 @@ fn who(operation: Option<&Operation>, lease: &LeaseKey, holder: &str) -> String 
 fn since_text(since: Option<&str>) -> String {
     let seconds = since.and_then(|since| since.split(['.', 'Z']).next());
     seconds.map_or_else(String::new, |seconds| format!(" since {seconds}Z"))
-}
-
-fn unsettled_text(intents: &[UnsettledIntent]) -> String {
-    intents
-        .iter()
-        .map(|intent| {
-            let UnsettledIntent {
-                machine,
-                step,
-                operation,
-                message,
-            } = intent;
-            format!("{step} of {machine} by {operation} ({message})")
-        })
-        .collect::<Vec<_>>()
-        .join("; ")
 }
 
 /// Acquires the cluster lock for `operation`. This is the only source of a [`DisruptiveLock`].

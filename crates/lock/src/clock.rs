@@ -27,12 +27,8 @@ const CLOCK: ClockId = ClockId::Monotonic;
 
 impl Clock for BootClock {
     fn now(&self) -> Duration {
-        let time = clock_gettime(CLOCK);
         // The kernel never returns a negative time or more than a second of nanoseconds.
-        Duration::new(
-            u64::try_from(time.tv_sec).unwrap_or(0),
-            u32::try_from(time.tv_nsec).unwrap_or(0),
-        )
+        Duration::try_from(clock_gettime(CLOCK)).unwrap_or_default()
     }
 }
 

@@ -137,8 +137,9 @@ impl Hold {
         first.clone()
     }
 
-    fn nonce(&self) -> String {
-        self.process.nonce()
+    /// Loses the lock, unless `record` belongs to this hold.
+    fn verify(&self, record: Option<&LeaseRecord>) -> Result<(), Lost> {
+        protocol::still_held(record, &self.tenure).map_err(|lost| self.lose(lost))
     }
 
     /// Renews once and records `step` on the Lease. Returns when the successful renewal was sent.
@@ -151,26 +152,21 @@ impl Hold {
             if let Some(lost) = self.lost() {
                 return Err(lost.into());
             }
-            if let Err(lost) = protocol::still_held(Some(&record), &self.tenure) {
-                return Err(self.lose(lost).into());
-            }
-            let write = protocol::renewal(&record, &self.tenure, &self.nonce(), step, durations);
+            self.verify(Some(&record))?;
+            let nonce = self.process.nonce();
+            let write = protocol::renewal(&record, &self.tenure, &nonce, step, durations);
             let sent = self.now();
             match store_call::write(&*self.store, Some(&record), &write, durations.answer).await? {
                 Written::Stored(stored) => {
                     // Check the stored Lease, because the write may have been mutated.
-                    if let Err(lost) = protocol::still_held(Some(&stored), &self.tenure) {
-                        return Err(self.lose(lost).into());
-                    }
+                    self.verify(Some(&stored))?;
                     *record = stored;
                     self.renewed(sent);
                     debug!(lease = %self.store.key(), holder = %self.tenure.holder, "cluster lock renewed");
                     return self.lost().map_or(Ok(sent), |lost| Err(lost.into()));
                 }
                 Written::Not(seen, error) => {
-                    if let Err(lost) = protocol::still_held(seen.as_ref(), &self.tenure) {
-                        return Err(self.lose(lost).into());
-                    }
+                    self.verify(seen.as_ref())?;
                     if let Some(seen) = seen {
                         *record = seen;
                     }
@@ -190,7 +186,8 @@ impl Hold {
                 info!(lease = %store.key(), holder = %self.tenure.holder, reason = %lost, "the cluster lock was already lost before its release");
                 return Ok(());
             }
-            let write = ending(record, &self.tenure, &self.nonce(), &self.process.durations);
+            let nonce = self.process.nonce();
+            let write = ending(record, &self.tenure, &nonce, &self.process.durations);
             match store_call::write(store, Some(record), &write, limit).await? {
                 Written::Stored(stored) => {
                     info!(lease = %store.key(), holder = %self.tenure.holder, now = stored.held_by(), "released the cluster lock");
@@ -317,14 +314,6 @@ impl DisruptiveLock {
         self.hold.lost()
     }
 
-    /// Renews the Lease now, in addition to the background renewals.
-    ///
-    /// # Errors
-    /// [`RenewError`]: the lock is lost, or this renewal failed.
-    pub async fn renew(&mut self) -> Result<(), RenewError> {
-        self.hold.renew(None).await.map(|_| ())
-    }
-
     /// Releases the lock by removing the holder and this operation's step from the Lease.
     ///
     /// A Lease that another holder has acquired is left unchanged.
@@ -364,8 +353,11 @@ impl DisruptiveLock {
         &self.hold.process.durations
     }
 
-    pub(crate) async fn renew_for(&mut self, step: &StepNote) -> Result<Duration, RenewError> {
-        self.hold.renew(Some(step)).await
+    pub(crate) async fn renew_for(
+        &mut self,
+        step: Option<&StepNote>,
+    ) -> Result<Duration, RenewError> {
+        self.hold.renew(step).await
     }
 }
 

@@ -1,7 +1,6 @@
 //! The Lease fields that the lock uses, and the storage interface for them.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -19,7 +18,8 @@ pub mod annotations {
 }
 
 /// The namespace and name of a Lease.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display)]
+#[display("{namespace}/{name}")]
 pub struct LeaseKey {
     /// The cluster's namespace.
     pub namespace: String,
@@ -34,13 +34,6 @@ impl LeaseKey {
             namespace: namespace.into(),
             name: name.into(),
         }
-    }
-}
-
-/// `<namespace>/<name>`.
-impl fmt::Display for LeaseKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.namespace, self.name)
     }
 }
 

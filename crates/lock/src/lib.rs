@@ -36,6 +36,6 @@ pub use journal::{Journal, JournalError};
 pub use lease::{LeaseError, LeaseKey, LeaseRecord, LeaseStore, LeaseWrite, annotations};
 pub use manager::LockManager;
 pub use operation::{HANDED_OVER, Holder, Operation};
-pub use permit::{CallGuard, IntentWritten, Permit, PermitError, PermitStale, Sending};
+pub use permit::{IntentWritten, Permit, PermitError, PermitStale, Sending};
 pub use protocol::Lost;
 pub use view::{UnsettledIntent, View, ViewError};

@@ -1,7 +1,6 @@
 //! The identity of a lock holder: an operation and the agent instance that runs it.
 
-use std::fmt;
-
+use derive_more::Display;
 use ichor_text::holder;
 
 /// The instance in a holder identity after a handover to the next leader (a graceful shutdown with
@@ -11,7 +10,9 @@ pub const HANDED_OVER: &str = "handed-over";
 /// An operation on a cluster, such as the removal of a machine.
 ///
 /// The fields are Kubernetes names, kinds and UIDs, so they contain neither `/` nor `@`.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+/// It is displayed as in a holder identity and in a machine's `status.intent`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Display)]
+#[display("{purpose}/{kind}/{name}/{uid}")]
 pub struct Operation {
     /// Kind of the requesting object: `TalosMachine`, `TalosOperation` or `TalosCluster`.
     pub kind: String,
@@ -35,7 +36,7 @@ impl Operation {
             == (&other.kind, &other.name, &other.uid, &other.purpose)
     }
 
-    /// Parses the [`Display`](fmt::Display) format, for an object in `namespace`.
+    /// Parses the [`Display`](std::fmt::Display) format, for an object in `namespace`.
     #[must_use]
     pub fn parse(text: &str, namespace: &str) -> Option<Self> {
         Some(Self::of(holder::operation(text)?, namespace))
@@ -52,22 +53,9 @@ impl Operation {
     }
 }
 
-/// `<purpose>/<kind>/<name>/<uid>`, as in a holder identity and in a machine's `status.intent`.
-impl fmt::Display for Operation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            purpose,
-            kind,
-            name,
-            uid,
-            ..
-        } = self;
-        write!(f, "{purpose}/{kind}/{name}/{uid}")
-    }
-}
-
-/// An operation and the agent instance that carries it out.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+/// An operation and the agent instance that carries it out, displayed as the Lease's `holderIdentity`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Display)]
+#[display("{operation}@{instance}")]
 pub struct Holder {
     /// The operation that holds the lock.
     pub operation: Operation,
@@ -96,13 +84,6 @@ impl Holder {
             operation: self.operation.clone(),
             instance: HANDED_OVER.to_owned(),
         }
-    }
-}
-
-/// `<purpose>/<kind>/<name>/<uid>@<instance>`: the Lease's `holderIdentity`.
-impl fmt::Display for Holder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}", self.operation, self.instance)
     }
 }
 

@@ -110,17 +110,6 @@ pub struct Sending<'l> {
     lock: Option<&'l mut DisruptiveLock>,
 }
 
-/// The state of the lock at the end of a call.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "without the lock the call's outcome is unknown, whatever it answered"]
-pub struct CallGuard {
-    /// Whether the lock was held from the renewal until the call ended. If not, the outcome is
-    /// unknown regardless of the response, and no further step may start.
-    pub lock_held: bool,
-    /// Why the lock was lost, if it was.
-    pub lost: Option<Lost>,
-}
-
 impl DisruptiveLock {
     /// Marks the time of an intent. Call this immediately before sending the intent's write.
     ///
@@ -169,16 +158,19 @@ impl DisruptiveLock {
             step: step.to_owned(),
             details: note.clone(),
         };
-        let renewed_at = self.renew_for(&note).await.map_err(|error| match error {
-            RenewError::Lost(lost) => PermitError::Lost {
-                step: step.to_owned(),
-                lost,
-            },
-            RenewError::Store(source) => PermitError::Store {
-                step: step.to_owned(),
-                source,
-            },
-        })?;
+        let renewed_at = self
+            .renew_for(Some(&note))
+            .await
+            .map_err(|error| match error {
+                RenewError::Lost(lost) => PermitError::Lost {
+                    step: step.to_owned(),
+                    lost,
+                },
+                RenewError::Store(source) => PermitError::Store {
+                    step: step.to_owned(),
+                    source,
+                },
+            })?;
         // The renewal may have been slow.
         in_time(self.now(), self)?;
         Ok(Permit {
@@ -234,12 +226,10 @@ impl<'l> Permit<'l> {
 }
 
 impl Sending<'_> {
-    /// Ends the call, whatever its result, and reports whether the lock was held throughout.
-    pub fn finish(self) -> CallGuard {
-        let lost = self.lock.as_deref().and_then(DisruptiveLock::verdict);
-        CallGuard {
-            lock_held: lost.is_none(),
-            lost,
-        }
+    /// Ends the call, whatever its result, and returns why the lock was lost, if it was. The
+    /// outcome is then unknown regardless of the response, and no further step may start.
+    #[must_use = "without the lock the call's outcome is unknown, whatever it answered"]
+    pub fn finish(self) -> Option<Lost> {
+        self.lock.as_deref().and_then(DisruptiveLock::verdict)
     }
 }

@@ -5,7 +5,8 @@ use async_trait::async_trait;
 use crate::Operation;
 
 /// An operation's irreversible call whose outcome is not known yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{step} of {machine} by {operation} ({message})")]
 pub struct UnsettledIntent {
     /// The machine whose status records the intent.
     pub machine: String,

@@ -59,23 +59,7 @@ pub struct TalosClient {
 }
 
 /// The namespace, type and ID of a Talos resource.
-pub(crate) struct Coordinates {
-    namespace: &'static str,
-    kind: &'static str,
-    id: &'static str,
-}
-
-pub(crate) const fn at(
-    namespace: &'static str,
-    kind: &'static str,
-    id: &'static str,
-) -> Coordinates {
-    Coordinates {
-        namespace,
-        kind,
-        id,
-    }
-}
+type Coordinates = (&'static str, &'static str, &'static str);
 
 impl TalosClient {
     /// Creates a client for the node at `address` (`host[:port]`, default port 50000) without
@@ -182,26 +166,41 @@ impl TalosClient {
             .boxed())
     }
 
+    /// Downloads within the read deadline, until the stream ends or `limit` bytes have arrived.
+    pub(crate) async fn read_bytes(
+        &self,
+        method: &str,
+        limit: usize,
+        call: impl Future<Output = Result<Response<Streaming<common::Data>>, Status>>,
+    ) -> Result<Vec<u8>, CallError> {
+        let read = async {
+            let mut chunks = call.await?.into_inner();
+            let mut content = Vec::new();
+            while content.len() < limit
+                && let Some(chunk) = chunks.message().await?
+            {
+                content.extend_from_slice(&chunk.bytes);
+            }
+            Ok(content)
+        };
+        self.within(method, self.options.read_deadline, read).await
+    }
+
     /// Reads a resource's spec, and preserves the gRPC status of a failure.
     async fn get_raw<M: Message + Default>(
         &self,
-        coordinates: &Coordinates,
+        (namespace, kind, id): Coordinates,
     ) -> Result<Result<M, Status>, CallError> {
         let request = GetRequest {
-            namespace: coordinates.namespace.to_owned(),
-            r#type: coordinates.kind.to_owned(),
-            id: coordinates.id.to_owned(),
+            namespace: namespace.to_owned(),
+            r#type: kind.to_owned(),
+            id: id.to_owned(),
             options: None,
         };
         let mut state = self.state();
         let call = state.get(request).map(Ok);
-        match self
-            .within(coordinates.kind, self.options.read_deadline, call)
-            .await?
-        {
-            Ok(answer) => self
-                .decode(coordinates.kind, answer.into_inner().resource)
-                .map(Ok),
+        match self.within(kind, self.options.read_deadline, call).await? {
+            Ok(answer) => self.decode(kind, answer.into_inner().resource).map(Ok),
             Err(status) => Ok(Err(status)),
         }
     }
@@ -209,12 +208,12 @@ impl TalosClient {
     /// Reads a resource's spec; `None` if the resource does not exist.
     pub(crate) async fn get<M: Message + Default>(
         &self,
-        coordinates: &Coordinates,
+        coordinates @ (_, kind, _): Coordinates,
     ) -> Result<Option<M>, CallError> {
         match self.get_raw(coordinates).await? {
             Ok(spec) => Ok(Some(spec)),
             Err(status) if is_from_node(&status) && status.code() == Code::NotFound => Ok(None),
-            Err(status) => Err(classify(Kind::Read, &self.label(coordinates.kind), &status)),
+            Err(status) => Err(classify(Kind::Read, &self.label(kind), &status)),
         }
     }
 
@@ -265,8 +264,8 @@ impl TalosClient {
 
     /// The Talos version, also available in maintenance mode; empty if not reported.
     pub(crate) async fn release(&self) -> Result<String, CallError> {
-        let coordinates = at("runtime", "Versions.runtime.talos.dev", "version");
-        let version: specs::Version = self.get(&coordinates).await?.unwrap_or_default();
+        let coordinates = ("runtime", "Versions.runtime.talos.dev", "version");
+        let version: specs::Version = self.get(coordinates).await?.unwrap_or_default();
         Ok(crate::model::version(&version.version))
     }
 
@@ -287,18 +286,18 @@ impl TalosClient {
 
     /// The machine's full active configuration, which contains the cluster's keys.
     pub async fn configuration(&self) -> Result<String, CallError> {
-        let coordinates = at("config", MACHINE_CONFIGS, "v1alpha1");
+        let coordinates = ("config", MACHINE_CONFIGS, "v1alpha1");
         let missing = || self.odd(MACHINE_CONFIGS, "the machine reports no configuration");
-        self.text(self.get(&coordinates).await?.ok_or_else(missing)?)
+        self.text(self.get(coordinates).await?.ok_or_else(missing)?)
     }
 
     /// The active configuration and the persistent one, which is used at the next boot. The latter
     /// is `None` if no configuration has been written since the last boot.
     pub async fn configurations(&self) -> Result<(String, Option<String>), CallError> {
-        let coordinates = at("config", MACHINE_CONFIGS, "persistent");
+        let coordinates = ("config", MACHINE_CONFIGS, "persistent");
         let (active, persistent) = tokio::try_join!(
             self.configuration(),
-            self.get::<specs::MachineConfig>(&coordinates)
+            self.get::<specs::MachineConfig>(coordinates)
         )?;
         let persistent = persistent.map(|found| self.text(found)).transpose()?;
         Ok((active, persistent))
@@ -366,8 +365,8 @@ impl TalosClient {
 
     /// The Talos node ID. It is stored on STATE, so it changes after a wipe and reconfiguration.
     pub async fn identity(&self) -> Result<String, CallError> {
-        let coordinates = at("cluster", "Identities.cluster.talos.dev", "local");
-        let identity: specs::Identity = self.get(&coordinates).await?.unwrap_or_default();
+        let coordinates = ("cluster", "Identities.cluster.talos.dev", "local");
+        let identity: specs::Identity = self.get(coordinates).await?.unwrap_or_default();
         if identity.node_id.is_empty() {
             Err(self.odd("Identity", "the machine has no Talos node ID yet"))
         } else {
@@ -392,8 +391,8 @@ impl TalosClient {
 
     /// Like [`Self::boot_id`], but `None` if the caller's roles cannot read it.
     pub async fn readable_boot_id(&self) -> Result<Option<String>, CallError> {
-        let coordinates = at("runtime", "BootIDs.runtime.talos.dev", "boot-id");
-        let id = match self.get_raw::<specs::BootId>(&coordinates).await? {
+        let coordinates = ("runtime", "BootIDs.runtime.talos.dev", "boot-id");
+        let id = match self.get_raw::<specs::BootId>(coordinates).await? {
             Ok(boot) => boot.boot_id,
             // Versions without this resource type return these codes, whatever the caller's roles.
             Err(status)
@@ -443,32 +442,25 @@ impl TalosClient {
             path: path.to_owned(),
         };
         let mut machine = self.machine();
-        let read = async {
-            let mut chunks = machine.read(request).await?.into_inner();
-            let mut content = Vec::new();
-            while let Some(chunk) = chunks.message().await? {
-                content.extend_from_slice(&chunk.bytes);
-            }
-            Ok(content)
-        };
-        self.within("Read", self.options.read_deadline, read).await
+        self.read_bytes("Read", usize::MAX, machine.read(request))
+            .await
     }
 
     /// The hardware UUID in lower case; `None` if the firmware reports none or a placeholder.
     pub async fn hardware_uuid(&self) -> Result<Option<String>, CallError> {
-        let coordinates = at(
+        let coordinates = (
             "hardware",
             "SystemInformations.hardware.talos.dev",
             "systeminformation",
         );
-        let information: Option<specs::SystemInformation> = self.get(&coordinates).await?;
+        let information: Option<specs::SystemInformation> = self.get(coordinates).await?;
         Ok(information.and_then(|information| crate::model::hardware_uuid(&information.uuid)))
     }
 
     /// Stage and readiness.
     pub async fn machine_status(&self) -> Result<MachineStatus, CallError> {
-        let coordinates = at("runtime", "MachineStatuses.runtime.talos.dev", "machine");
-        let status: specs::MachineStatus = self.get(&coordinates).await?.unwrap_or_default();
+        let coordinates = ("runtime", "MachineStatuses.runtime.talos.dev", "machine");
+        let status: specs::MachineStatus = self.get(coordinates).await?.unwrap_or_default();
         let stage = status.stage();
         let readiness = status.status.unwrap_or_default();
         Ok(MachineStatus {
@@ -484,15 +476,21 @@ impl TalosClient {
 
     /// The configured machine type.
     pub async fn machine_type(&self) -> Result<MachineType, CallError> {
-        let coordinates = at("config", "MachineTypes.config.talos.dev", "machine-type");
-        let kind: specs::MachineType = self.get(&coordinates).await?.unwrap_or_default();
-        Ok(MachineType::from(kind.machine_type))
+        let coordinates = ("config", "MachineTypes.config.talos.dev", "machine-type");
+        let kind: specs::MachineType = self.get(coordinates).await?.unwrap_or_default();
+        Ok(match kind.machine_type() {
+            specs::MachineRole::MachineUnknown => MachineType::Unknown,
+            specs::MachineRole::Init | specs::MachineRole::ControlPlane => {
+                MachineType::ControlPlane
+            }
+            specs::MachineRole::Worker => MachineType::Worker,
+        })
     }
 
     /// The Kubernetes Node name; `None` if Talos does not know it yet or registers no Node.
     pub async fn node_name(&self) -> Result<Option<String>, CallError> {
-        let coordinates = at("k8s", "Nodenames.kubernetes.talos.dev", "nodename");
-        let name: Option<specs::Nodename> = self.get(&coordinates).await?;
+        let coordinates = ("k8s", "Nodenames.kubernetes.talos.dev", "nodename");
+        let name: Option<specs::Nodename> = self.get(coordinates).await?;
         Ok(name
             .map(|name| name.nodename)
             .filter(|name| !name.is_empty()))
@@ -507,8 +505,8 @@ impl TalosClient {
 
     /// The ID of the node's etcd member. Talos reports it only while that member is healthy.
     pub async fn etcd_member_id_local(&self) -> Result<Option<MemberId>, CallError> {
-        let coordinates = at("etcd", "EtcdMembers.etcd.talos.dev", "local");
-        let Some(member) = self.get::<specs::EtcdMember>(&coordinates).await? else {
+        let coordinates = ("etcd", "EtcdMembers.etcd.talos.dev", "local");
+        let Some(member) = self.get::<specs::EtcdMember>(coordinates).await? else {
             return Ok(None);
         };
         let id = member
@@ -638,11 +636,7 @@ impl TalosClient {
         resources
             .into_iter()
             .map(|resource| {
-                let id = resource
-                    .metadata
-                    .as_ref()
-                    .map(|metadata| metadata.id.clone())
-                    .unwrap_or_default();
+                let id = resource.metadata.clone().unwrap_or_default().id;
                 let spec: specs::VolumeStatus = self.decode(kind, Some(resource))?;
                 Ok(Volume {
                     id,
@@ -668,16 +662,12 @@ impl TalosClient {
         all.map(|found| self.decode(kind, Some(found))).collect()
     }
 
-    /// The platform, and whether it supplies a configuration after the machine is wiped.
-    pub async fn platform(&self) -> Result<Platform, CallError> {
-        self.platform_of(&self.version().await?).await
-    }
-
-    /// Like [`Self::platform`], given the `version` that was read on this connection.
+    /// The platform, and whether it supplies a configuration after the machine is wiped. `version`
+    /// must have been read on this connection.
     pub async fn platform_of(&self, version: &Version) -> Result<Platform, CallError> {
-        let coordinates = at("runtime", "KernelCmdlines.runtime.talos.dev", "cmdline");
+        let coordinates = ("runtime", "KernelCmdlines.runtime.talos.dev", "cmdline");
         // Versions without this resource return an error, which leaves only the platform to go by.
-        let cmdline = match self.get_raw::<specs::KernelCmdline>(&coordinates).await? {
+        let cmdline = match self.get_raw::<specs::KernelCmdline>(coordinates).await? {
             Ok(cmdline) => Some(cmdline.cmdline),
             Err(status) if is_from_node(&status) => None,
             Err(status) => return Err(classify(Kind::Read, &self.label("KernelCmdline"), &status)),
@@ -760,24 +750,14 @@ fn is_from_node(status: &Status) -> bool {
 
 /// Determines whether the machine can get a configuration from outside its own disk.
 fn platform_config(version: &Version, cmdline: Option<&str>) -> PlatformConfig {
-    let source = cmdline.and_then(|cmdline| {
-        cmdline.split_whitespace().find(|argument| {
-            ["talos.config", "talos.config.inline", "talos.config.early"]
-                .iter()
-                .any(|key| {
-                    argument.split_once('=').is_some_and(|(name, value)| {
-                        name == *key && !value.is_empty() && value != "none"
-                    })
-                })
-        })
-    });
+    const SOURCES: [&str; 3] = ["talos.config", "talos.config.inline", "talos.config.early"];
+    let source = cmdline
+        .unwrap_or_default()
+        .split_whitespace()
+        .filter_map(|argument| argument.split_once('='))
+        .find(|(name, value)| SOURCES.contains(name) && !["", "none"].contains(value));
     match (source, version.mode.as_str()) {
-        (Some(source), _) => PlatformConfig::Present(
-            source
-                .split_once('=')
-                .map_or(source, |(name, _)| name)
-                .to_owned(),
-        ),
+        (Some((name, _)), _) => PlatformConfig::Present(name.to_owned()),
         (None, "cloud") => PlatformConfig::Possible(version.platform.clone()),
         (None, "") => PlatformConfig::Untold,
         // On bare metal, only the kernel command line names a source, and older versions hide it.

@@ -65,23 +65,16 @@ impl fmt::Debug for TalosConfig {
 
 #[derive(Deserialize)]
 struct File {
-    #[serde(default)]
     context: Option<String>,
-    #[serde(default)]
     contexts: Option<BTreeMap<String, Option<Context>>>,
 }
 
 #[derive(Deserialize)]
 struct Context {
-    #[serde(default)]
     endpoints: Option<Vec<String>>,
-    #[serde(default)]
     nodes: Option<Vec<String>>,
-    #[serde(default)]
     ca: Option<String>,
-    #[serde(default)]
     crt: Option<String>,
-    #[serde(default)]
     key: Option<String>,
 }
 

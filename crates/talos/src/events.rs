@@ -17,13 +17,8 @@ use crate::proto::machine::{self, phase_event, sequence_event, task_event};
 
 /// The payload of an event that can show the progress of a reset.
 enum Payload {
-    /// A sequence (`reset`, `reboot`, …) began, ended, or was not run.
-    Sequence {
-        /// The sequence's name.
-        name: String,
-        /// What happened to the sequence.
-        action: SequenceAction,
-    },
+    /// The named sequence (`reset`, `reboot`, …) began, ended, or was not run.
+    Sequence(String, SequenceAction),
     /// A phase of a sequence began (`true`) or ended.
     Phase(String, bool),
     /// A task of a phase began (`true`) or ended.
@@ -64,10 +59,7 @@ fn decode(event: &machine::Event) -> Option<Payload> {
                 // If a sequence that stopped has failed, another event follows.
                 _ => return None,
             };
-            Some(Payload::Sequence {
-                name: event.sequence,
-                action,
-            })
+            Some(Payload::Sequence(event.sequence, action))
         }
         "machine.PhaseEvent" => {
             let event = machine::PhaseEvent::decode(value).ok()?;
@@ -139,7 +131,7 @@ impl ResetWatch {
             };
             let ours = actor.is_some_and(|actor| event.actor_id == actor);
             match decode(&event) {
-                Some(Payload::Sequence { name, action }) if name == "reset" => match action {
+                Some(Payload::Sequence(name, action)) if name == "reset" => match action {
                     SequenceAction::Start if ours => return ResetStart::Started,
                     // This event has no actor, because Talos publishes it outside the call.
                     SequenceAction::Locked(message) if event.actor_id.is_empty() || ours => {
@@ -171,10 +163,9 @@ impl ResetWatch {
                 continue;
             }
             match decode(&event) {
-                Some(Payload::Sequence {
-                    action: SequenceAction::Failed(message),
-                    ..
-                }) => return ResetProgress::Failed(message),
+                Some(Payload::Sequence(_, SequenceAction::Failed(message))) => {
+                    return ResetProgress::Failed(message);
+                }
                 Some(payload) => self.note(&payload),
                 None => {}
             }

@@ -6,8 +6,6 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use tonic::Response;
 
 use crate::proto::machine::LogsRequest;
 use crate::{CallError, TalosClient};
@@ -48,11 +46,12 @@ impl TalosClient {
     /// An address that the kubelet still uses although `nodeIP` excludes it. Talos keeps the previous
     /// address when the setting matches none.
     pub async fn stale_node_ip(&self) -> Result<Option<IpAddr>, CallError> {
-        let (filter, current) = tokio::try_join!(
-            self.kubelet_resource::<NodeIpFilter>("NodeIPConfigs.kubernetes.talos.dev"),
-            self.kubelet_resource::<NodeIp>("NodeIPs.kubernetes.talos.dev")
+        let (mut filters, mut current) = tokio::try_join!(
+            self.yaml_specs::<NodeIpFilter>("k8s", "NodeIPConfigs.kubernetes.talos.dev"),
+            self.yaml_specs::<NodeIp>("k8s", "NodeIPs.kubernetes.talos.dev")
         )?;
-        Ok(filter.zip(current).and_then(|(filter, current)| {
+        let both = filters.pop().zip(current.pop());
+        Ok(both.and_then(|(filter, current)| {
             let mut addresses = current.addresses.iter().filter_map(|a| a.parse().ok());
             addresses.find(|address| !filter.selects(*address))
         }))
@@ -66,34 +65,9 @@ impl TalosClient {
             tail_lines: LOG_LINES,
         };
         let mut machine = self.machine();
-        let log = async {
-            let mut chunks = machine.logs(request).await?.into_inner();
-            let mut log = Vec::new();
-            while log.len() < LOG_BYTES
-                && let Some(chunk) = chunks.message().await?
-            {
-                log.extend_from_slice(&chunk.bytes);
-            }
-            Ok(Response::new(log))
-        };
-        let log = self.read("Logs", log).await?;
+        let call = machine.logs(request);
+        let log = self.read_bytes("Logs", LOG_BYTES, call).await?;
         Ok(failing(&String::from_utf8_lossy(&log)))
-    }
-
-    async fn kubelet_resource<T: DeserializeOwned>(
-        &self,
-        kind: &str,
-    ) -> Result<Option<T>, CallError> {
-        let spec = self
-            .list("k8s", kind)
-            .await?
-            .pop()
-            .and_then(|found| found.spec);
-        spec.map(|spec| {
-            serde_saphyr::from_str(&spec.yaml_spec)
-                .map_err(|error| self.odd(kind, &error.to_string()))
-        })
-        .transpose()
     }
 }
 

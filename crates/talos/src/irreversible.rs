@@ -8,6 +8,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use ichor_lock::{DisruptiveLock, Permit};
+use itertools::Itertools as _;
 use tokio::time::timeout;
 use tonic::{Request, Status};
 
@@ -51,24 +52,18 @@ pub enum PartitionsError {
 
 impl Partitions {
     /// Creates the list from volume names, removing duplicates.
-    pub fn new<I, S>(names: I) -> Result<Self, PartitionsError>
-    where
-        I: IntoIterator<Item = S>,
-        S: Into<String>,
-    {
-        let mut list: Vec<String> = Vec::new();
-        for name in names {
-            let name = name.into();
-            if name.is_empty()
-                || !name
-                    .bytes()
-                    .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
-            {
-                return Err(PartitionsError::BadName(name));
-            }
-            if !list.contains(&name) {
-                list.push(name);
-            }
+    pub fn new(
+        names: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Result<Self, PartitionsError> {
+        let list: Vec<String> = names
+            .into_iter()
+            .map(Into::<String>::into)
+            .unique()
+            .collect();
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        let is_invalid = |name: &&String| name.is_empty() || !name.bytes().all(is_plain);
+        if let Some(name) = list.iter().find(is_invalid) {
+            return Err(PartitionsError::BadName(name.clone()));
         }
         if list.is_empty() {
             Err(PartitionsError::Empty)
@@ -162,14 +157,10 @@ impl TalosClient {
             .begin()
             .map_err(|stale| CallError::PermitStale(stale.to_string()))?;
         let answer = timeout(deadline, call(request)).await;
-        let guard = sending.finish();
-        if !guard.lock_held {
+        if let Some(lost) = sending.finish() {
             // Another operation may have started since, so no response is conclusive.
-            let lost = guard
-                .lost
-                .map_or_else(String::new, |lost| format!(": {lost}"));
             return Err(CallError::UnknownOutcome(format!(
-                "{label}: the cluster lock was lost during the request{lost}"
+                "{label}: the cluster lock was lost during the request: {lost}"
             )));
         }
         match answer {
@@ -190,11 +181,8 @@ impl TalosClient {
         let mut machine = self.machine();
         let call = machine.etcd_forfeit_leadership(machine::EtcdForfeitLeadershipRequest {});
         let answer = self.within("EtcdForfeitLeadership", deadline, call).await?;
-        Ok(answer
-            .into_inner()
-            .messages
-            .into_iter()
-            .next()
+        let first = answer.into_inner().messages.into_iter().next();
+        Ok(first
             .map(|message| message.member)
             .filter(|member| !member.is_empty()))
     }
@@ -248,27 +236,19 @@ impl TalosClient {
     ) -> Result<String, CallError> {
         let mut machine = self.machine();
         let message = machine::ResetRequest::from(reset);
-        self.once(
+        let answer = self.once(
             permit,
             (Kind::Begins, "Reset"),
             deadline,
             message,
-            async |request| {
-                machine
-                    .reset(request)
-                    .await
-                    .map(|answer| first(answer.into_inner().messages, |reset| reset.actor_id))
-            },
-        )
-        .await
+            async |request| machine.reset(request).await,
+        );
+        let first = answer.await?.into_inner().messages.into_iter().next();
+        Ok(first.map(|reset| reset.actor_id).unwrap_or_default())
     }
 
-    /// Requests a reboot; Talos does not drain. The returned actor ID means only "accepted".
-    pub async fn reboot(
-        &self,
-        permit: Permit<'_>,
-        deadline: Duration,
-    ) -> Result<String, CallError> {
+    /// Requests a reboot; Talos does not drain. Success means only "accepted".
+    pub async fn reboot(&self, permit: Permit<'_>, deadline: Duration) -> Result<(), CallError> {
         self.restart(machine::reboot_request::Mode::Default, permit, deadline)
             .await
     }
@@ -278,7 +258,7 @@ impl TalosClient {
         &self,
         permit: Permit<'_>,
         deadline: Duration,
-    ) -> Result<String, CallError> {
+    ) -> Result<(), CallError> {
         self.restart(machine::reboot_request::Mode::Powercycle, permit, deadline)
             .await
     }
@@ -288,7 +268,7 @@ impl TalosClient {
         mode: machine::reboot_request::Mode,
         permit: Permit<'_>,
         deadline: Duration,
-    ) -> Result<String, CallError> {
+    ) -> Result<(), CallError> {
         let mut machine = self.machine();
         let message = machine::RebootRequest { mode: mode.into() };
         self.once(
@@ -296,23 +276,14 @@ impl TalosClient {
             (Kind::Begins, "Reboot"),
             deadline,
             message,
-            async |request| {
-                machine
-                    .reboot(request)
-                    .await
-                    .map(|answer| first(answer.into_inner().messages, |reboot| reboot.actor_id))
-            },
+            async |request| machine.reboot(request).await.map(drop),
         )
         .await
     }
 
-    /// Requests a shutdown without Talos' own drain, because Ichor drains first. The returned actor
-    /// ID means only "accepted".
-    pub async fn shutdown(
-        &self,
-        permit: Permit<'_>,
-        deadline: Duration,
-    ) -> Result<String, CallError> {
+    /// Requests a shutdown without Talos' own drain, because Ichor drains first. Success means only
+    /// "accepted".
+    pub async fn shutdown(&self, permit: Permit<'_>, deadline: Duration) -> Result<(), CallError> {
         let mut machine = self.machine();
         let message = machine::ShutdownRequest { force: true };
         self.once(
@@ -320,12 +291,7 @@ impl TalosClient {
             (Kind::Begins, "Shutdown"),
             deadline,
             message,
-            async |request| {
-                machine
-                    .shutdown(request)
-                    .await
-                    .map(|answer| first(answer.into_inner().messages, |shutdown| shutdown.actor_id))
-            },
+            async |request| machine.shutdown(request).await.map(drop),
         )
         .await
     }
@@ -339,20 +305,12 @@ impl TalosClient {
         configuration: String,
         deadline: Duration,
     ) -> Result<(), CallError> {
-        let mut machine = self.machine();
         let message = machine::ApplyConfigurationRequest {
             data: configuration.into_bytes(),
             mode: machine::apply_configuration_request::Mode::Auto.into(),
             ..machine::ApplyConfigurationRequest::default()
         };
-        self.once(
-            permit,
-            (Kind::Works, "ApplyConfiguration"),
-            deadline,
-            message,
-            async |request| machine.apply_configuration(request).await.map(drop),
-        )
-        .await
+        self.apply(permit, message, deadline).await
     }
 
     /// Asks a running machine whether it would accept `configuration`, and changes nothing. Only in the
@@ -407,21 +365,13 @@ impl TalosClient {
             ApplyMode::Try(time) => (Mode::Try, prost_types::Duration::try_from(time).ok()),
             ApplyMode::Staged => (Mode::Staged, None),
         };
-        let mut machine = self.machine();
         let message = machine::ApplyConfigurationRequest {
             data: configuration.as_bytes().to_vec(),
             mode: mode.into(),
             try_mode_timeout: within,
             ..machine::ApplyConfigurationRequest::default()
         };
-        self.once(
-            permit,
-            (Kind::Works, "ApplyConfiguration"),
-            deadline,
-            message,
-            async |request| machine.apply_configuration(request).await.map(drop),
-        )
-        .await?;
+        self.apply(permit, message, deadline).await?;
         if mode == Mode::Try {
             return Ok(None);
         }
@@ -438,24 +388,22 @@ impl TalosClient {
         Ok(theirs)
     }
 
-    /// Bootstraps the cluster's etcd on this node. Calling it on two nodes creates two clusters.
-    pub async fn bootstrap(&self, permit: Permit<'_>, deadline: Duration) -> Result<(), CallError> {
+    async fn apply(
+        &self,
+        permit: Permit<'_>,
+        message: machine::ApplyConfigurationRequest,
+        deadline: Duration,
+    ) -> Result<(), CallError> {
         let mut machine = self.machine();
-        let message = machine::BootstrapRequest::default();
         self.once(
             permit,
-            (Kind::Works, "Bootstrap"),
+            (Kind::Works, "ApplyConfiguration"),
             deadline,
             message,
-            async |request| machine.bootstrap(request).await.map(drop),
+            async |request| machine.apply_configuration(request).await.map(drop),
         )
         .await
     }
-}
-
-/// Extracts a value from a response that Talos returns as a list of one; empty if it has none.
-fn first<T>(messages: Vec<T>, value: impl FnOnce(T) -> String) -> String {
-    messages.into_iter().next().map(value).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -6,13 +6,12 @@ use std::net::IpAddr;
 
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use tonic::Response;
 
 use crate::client::TalosClient;
 use crate::error::CallError;
 
 /// The most bytes that a kubeconfig archive may have, compressed or not.
-const KUBECONFIG_LIMIT: u64 = 1 << 20;
+const KUBECONFIG_LIMIT: usize = 1 << 20;
 
 /// Each program, with the namespace, type and ID of the resource that holds its settings.
 pub const COMPONENTS: [(&str, &str, &str, &str); 5] = [
@@ -166,17 +165,10 @@ impl TalosClient {
     /// A new kubeconfig in the group `system:masters`. It cannot be revoked, so never store it.
     pub async fn admin_kubeconfig(&self) -> Result<String, CallError> {
         let mut machine = self.machine();
-        let download = async {
-            let mut chunks = machine.kubeconfig(()).await?.into_inner();
-            let mut archive = Vec::new();
-            while archive.len() as u64 <= KUBECONFIG_LIMIT
-                && let Some(chunk) = chunks.message().await?
-            {
-                archive.extend_from_slice(&chunk.bytes);
-            }
-            Ok(Response::new(archive))
-        };
-        let archive = self.read("Kubeconfig", download).await?;
+        let call = machine.kubeconfig(());
+        let archive = self
+            .read_bytes("Kubeconfig", KUBECONFIG_LIMIT, call)
+            .await?;
         first_file(&archive)
             .ok_or_else(|| self.odd("Kubeconfig", "the response is not a valid archive"))
     }
@@ -184,6 +176,6 @@ impl TalosClient {
 
 fn first_file(archive: &[u8]) -> Option<String> {
     let mut archive =
-        tar::Archive::new(flate2::read::GzDecoder::new(archive).take(KUBECONFIG_LIMIT));
+        tar::Archive::new(flate2::read::GzDecoder::new(archive).take(KUBECONFIG_LIMIT as u64));
     std::io::read_to_string(archive.entries().ok()?.next()?.ok()?).ok()
 }

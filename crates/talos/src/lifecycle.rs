@@ -8,7 +8,7 @@ use ichor_lock::Permit;
 use tonic::{Response, Status, Streaming};
 
 pub use self::log::{InstallerLog, InstallerRun};
-use crate::client::{TalosClient, at};
+use crate::client::TalosClient;
 use crate::error::{CallError, Kind};
 use crate::proto::common::{ContainerDriver, ContainerdInstance, ContainerdNamespace};
 use crate::proto::machine::image_service_client::ImageServiceClient;
@@ -125,8 +125,8 @@ impl TalosClient {
 
     /// Whether an installer process is running.
     pub async fn is_installing(&self) -> Result<bool, CallError> {
-        let coordinates = at("runtime", "ServicePIDs.runtime.talos.dev", "installer");
-        Ok(self.get::<()>(&coordinates).await?.is_some())
+        let coordinates = ("runtime", "ServicePIDs.runtime.talos.dev", "installer");
+        Ok(self.get::<()>(coordinates).await?.is_some())
     }
 
     /// The log of machined, which is Talos' only record of the installer runs in this boot.
@@ -141,7 +141,8 @@ impl TalosClient {
             let mut chunks = machine.logs(request).await?.into_inner();
             let mut text = Vec::new();
             while let Some(chunk) = chunks.message().await? {
-                append_within(&mut text, &chunk.bytes, LOG_LIMIT);
+                text.extend_from_slice(&chunk.bytes);
+                text.drain(..text.len().saturating_sub(LOG_LIMIT));
             }
             Ok(Response::new(text))
         };
@@ -153,9 +154,9 @@ impl TalosClient {
     pub async fn booted_image(&self) -> Result<BootedImage, CallError> {
         const EXTENSIONS: &str = "ExtensionStatuses.runtime.talos.dev";
         const SECURITY: &str = "SecurityStates.talos.dev";
-        let coordinates = at("runtime", SECURITY, "securitystate");
+        let coordinates = ("runtime", SECURITY, "securitystate");
         let (security, extensions) = tokio::try_join!(
-            self.get::<specs::SecurityState>(&coordinates),
+            self.get::<specs::SecurityState>(coordinates),
             self.list("runtime", EXTENSIONS)
         )?;
         let security = security.ok_or_else(|| {
@@ -212,11 +213,6 @@ fn append_output(output: &mut Vec<u8>, bytes: &[u8]) {
         output.truncate(at + LOAD_ERROR.len());
     }
     output.drain(..output.len().saturating_sub(OUTPUT_LIMIT));
-}
-
-fn append_within(buffer: &mut Vec<u8>, bytes: &[u8], limit: usize) {
-    buffer.extend_from_slice(bytes);
-    buffer.drain(..buffer.len().saturating_sub(limit));
 }
 
 /// Extracts the host from an author such as `Image Factory (https://factory.talos.dev/)`.

@@ -21,7 +21,7 @@ use crate::error::CallError;
 use crate::model::Stage;
 use crate::transport::Network;
 
-/// The default deadline of a probe, including connecting.
+/// The deadline of [`probe`], including connecting.
 pub const DEADLINE: Duration = Duration::from_secs(5);
 
 /// A machine that reports that it is in maintenance mode.
@@ -51,16 +51,11 @@ pub enum ProbeError {
 
 /// Probes `address` (`host[:port]`) for a machine in maintenance mode, within [`DEADLINE`].
 pub async fn probe(address: &str) -> Result<Maintenance, ProbeError> {
-    probe_within(address, DEADLINE).await
-}
-
-/// Like [`probe`], with a custom deadline.
-pub async fn probe_within(address: &str, deadline: Duration) -> Result<Maintenance, ProbeError> {
-    let (found, _) = meet(&Network::default(), address, deadline).await?;
+    let (found, _) = meet(&Network::default(), address, DEADLINE).await?;
     Ok(found)
 }
 
-/// Like [`probe_within`], but also returns the connection. Requests on it reach only the machine
+/// Like [`probe`], but also returns the connection. Requests on it reach only the machine
 /// that presented this fingerprint.
 pub async fn meet(
     network: &Network,

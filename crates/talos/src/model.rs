@@ -3,17 +3,14 @@
 use std::fmt;
 use std::str::FromStr;
 
+use derive_more::Display;
+
 use crate::proto::{machine, specs};
 
 /// An etcd member ID, formatted as in etcd and Talos: 16 lower-case hex digits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
+#[display("{_0:016x}")]
 pub struct MemberId(pub u64);
-
-impl fmt::Display for MemberId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
-    }
-}
 
 /// A string that is not a valid member ID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -74,17 +71,6 @@ pub enum MachineType {
     ControlPlane,
     /// Runs workloads only.
     Worker,
-}
-
-impl From<i32> for MachineType {
-    fn from(kind: i32) -> Self {
-        use specs::MachineRole as R;
-        match R::try_from(kind).unwrap_or(R::MachineUnknown) {
-            R::MachineUnknown => Self::Unknown,
-            R::Init | R::ControlPlane => Self::ControlPlane,
-            R::Worker => Self::Worker,
-        }
-    }
 }
 
 /// A disk of a machine.
@@ -274,20 +260,17 @@ impl From<machine::ServiceInfo> for Service {
 }
 
 /// Whether the process has exited since the service was last prepared.
+///
+/// The event of an exit reads `Error running …, going to restart forever: …` or `Runner … exited
+/// without error, going to restart it`. Talos reports such a service as `Waiting` (briefly `Running`
+/// at each start), never as `Failed`. A service that waits for its dependencies is also `Waiting`,
+/// so only the message distinguishes them.
 fn ended_since_prepared(events: &[machine::ServiceEvent]) -> bool {
     events
         .iter()
         .rev()
         .take_while(|event| matches!(event.state.as_str(), "Waiting" | "Running"))
-        .any(|event| ended_and_starts_again(&event.state, &event.msg))
-}
-
-/// Whether an event reports that the process exited and will be restarted (`Error running …, going
-/// to restart forever: …`, `Runner … exited without error, going to restart it`). Talos reports
-/// such a service as `Waiting` (briefly `Running` at each start), never as `Failed`. A service that
-/// waits for its dependencies is also `Waiting`, so only the message distinguishes them.
-fn ended_and_starts_again(state: &str, message: &str) -> bool {
-    state == "Waiting" && message.contains("going to restart")
+        .any(|event| event.state == "Waiting" && event.msg.contains("going to restart"))
 }
 
 /// A volume of a node, named as in a reset request (`STATE`, `EPHEMERAL`, `ETCD`, …).

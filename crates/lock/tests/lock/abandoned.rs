@@ -103,7 +103,7 @@ async fn clearing_waits_for_an_agent_with_a_possible_call_in_flight() {
             Err(AcquireError::Held { .. })
         ));
     }
-    assert!(sending.finish().lock_held);
+    assert_eq!(sending.finish(), None);
     drop(lock);
     pass(300).await;
     clear(&b, &ScriptedView::default(), &removal("cp-1"))

@@ -141,7 +141,6 @@ async fn only_the_same_operation_resumes_a_handed_over_lock() {
         .begin()
         .unwrap()
         .finish()
-        .lost
         .ok_or(())
         .unwrap_err();
     lock.hand_over().await.unwrap();
@@ -170,7 +169,6 @@ async fn dead_holder_is_replaced_only_after_the_full_duration() {
         .begin()
         .unwrap()
         .finish()
-        .lost
         .ok_or(())
         .unwrap_err();
     drop(lock);

@@ -45,7 +45,6 @@ async fn release_removes_the_holder_and_its_step() {
         .begin()
         .unwrap()
         .finish()
-        .lost
         .ok_or(())
         .unwrap_err();
     let record = store.record().unwrap();
@@ -453,8 +452,7 @@ async fn lease_is_renewed_during_a_ten_minute_call() {
         pass(60).await;
         assert!(held_by(&b.acquire(&removal("cp-2")).await).is_some());
     }
-    let outcome = sending.finish();
-    assert!(outcome.lock_held);
+    assert_eq!(sending.finish(), None);
     // Background renewals preserve the step on the Lease.
     assert_eq!(
         store.record().unwrap().step_of(&removal("cp-1")).unwrap().0,
@@ -480,9 +478,7 @@ async fn a_lock_lost_during_a_call_makes_its_outcome_unknown() {
     let lost = Lost::Taken {
         holder: "thief".into(),
     };
-    let outcome = sending.finish();
-    assert!(!outcome.lock_held);
-    assert_eq!(outcome.lost, Some(lost));
+    assert_eq!(sending.finish(), Some(lost));
     assert!(
         matches!(
             permit(&mut lock, "Reset").await,
