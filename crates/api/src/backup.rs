@@ -152,11 +152,8 @@ impl TalosCluster {
 
     /// The directory of the backups in their bucket, without surrounding slashes.
     pub fn backup_prefix(&self) -> String {
-        let prefix = self
-            .spec
-            .backup
-            .as_ref()
-            .and_then(|b| b.s3.prefix.as_deref());
+        let backup = self.spec.backup.as_ref();
+        let prefix = backup.and_then(|backup| backup.s3.prefix.as_deref());
         let prefix = prefix.or(self.metadata.name.as_deref()).unwrap_or_default();
         prefix.trim_matches('/').to_owned()
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use derive_more::Display;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::{CustomResource, KubeSchema, ResourceExt as _};
@@ -381,8 +382,9 @@ pub struct EtcdDatabase {
 
 /// The type of an etcd alarm.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema, Display,
 )]
+#[display(rename_all = "UPPERCASE")]
 pub enum AlarmKind {
     /// The member's database is full, so etcd rejects writes.
     #[serde(rename = "NOSPACE")]
@@ -393,16 +395,6 @@ pub enum AlarmKind {
     /// An alarm type that this version of Ichor does not recognize.
     #[serde(rename = "UNKNOWN", other)]
     Unknown,
-}
-
-impl std::fmt::Display for AlarmKind {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::NoSpace => "NOSPACE",
-            Self::Corrupt => "CORRUPT",
-            Self::Unknown => "UNKNOWN",
-        })
-    }
 }
 
 /// An alarm that an etcd member has raised.
@@ -580,7 +572,7 @@ pub struct TakenBack {
     pub installation: Option<crate::installation::Installation>,
 }
 
-fn anythings(generator: &mut SchemaGenerator) -> Schema {
+pub(crate) fn anythings(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({"type": "array", "items": anything(generator)})
 }
 
@@ -863,10 +855,16 @@ impl TalosCluster {
 
     /// The cluster's drain options, overridden by those of `machine`.
     pub fn drain_options(&self, machine: &crate::TalosMachine) -> DrainOptions {
-        self.spec
-            .drain
-            .clone()
-            .unwrap_or_default()
-            .overridden_by(machine.spec.drain.as_ref())
+        let shared = self.spec.drain.clone().unwrap_or_default();
+        let specific = machine.spec.drain.clone().unwrap_or_default();
+        DrainOptions {
+            empty_dir: specific.empty_dir.or(shared.empty_dir),
+            unmanaged: specific.unmanaged.or(shared.unmanaged),
+            grace_period_seconds: specific
+                .grace_period_seconds
+                .or(shared.grace_period_seconds),
+            timeout: specific.timeout.or(shared.timeout),
+            skip_selector: specific.skip_selector.or(shared.skip_selector),
+        }
     }
 }

@@ -81,27 +81,25 @@ pub fn set_condition(
     generation: Option<i64>,
     now: Timestamp,
 ) -> bool {
-    let message = one_line(message, MESSAGE);
-    if let Some(found) = conditions.iter_mut().find(|c| c.type_ == type_) {
-        let changed = found.status != status || found.reason != reason || found.message != message;
-        if found.status != status || found.reason != reason {
-            found.last_transition_time = Time(now);
-        }
-        found.status = status;
-        found.reason = reason;
-        found.message = message;
-        found.observed_generation = generation;
-        return changed;
-    }
-    conditions.push(Condition {
+    let mut new = Condition {
         type_: type_.to_owned(),
         status,
         observed_generation: generation,
         last_transition_time: Time(now),
         reason,
-        message,
-    });
-    true
+        message: one_line(message, MESSAGE),
+    };
+    let Some(found) = conditions.iter_mut().find(|c| c.type_ == type_) else {
+        conditions.push(new);
+        return true;
+    };
+    let is_transition = found.status != status || found.reason != reason;
+    if !is_transition {
+        new.last_transition_time = Time(found.last_transition_time.0);
+    }
+    let changed = is_transition || found.message != new.message;
+    *found = new;
+    changed
 }
 
 /// The condition of `type_`, if there is one.
@@ -160,26 +158,6 @@ pub struct DrainOptions {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub skip_selector: Option<String>,
-}
-
-impl DrainOptions {
-    /// These options, with each field that `over` sets replaced.
-    #[must_use]
-    pub fn overridden_by(&self, over: Option<&Self>) -> Self {
-        let Some(over) = over else {
-            return self.clone();
-        };
-        Self {
-            empty_dir: over.empty_dir.or(self.empty_dir),
-            unmanaged: over.unmanaged.or(self.unmanaged),
-            grace_period_seconds: over.grace_period_seconds.or(self.grace_period_seconds),
-            timeout: over.timeout.or(self.timeout),
-            skip_selector: over
-                .skip_selector
-                .clone()
-                .or_else(|| self.skip_selector.clone()),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -54,20 +54,15 @@ pub struct TalosTarget {
     /// The value of `spec.talos.version`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    // The TalosCluster has validated each entry. In every record, its rules would exceed the API server's cost limit.
     /// The value of `spec.upgrades.installers`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(schema_with = "unvalidated_list")]
+    #[schemars(schema_with = "crate::cluster::anythings")]
     pub installers: Vec<InstallerChoice>,
     /// The value of `spec.talos.pins`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(schema_with = "unvalidated_list")]
+    #[schemars(schema_with = "crate::cluster::anythings")]
     pub pins: Vec<crate::pin::Pin>,
-}
-
-/// The TalosCluster has validated each entry. In every record, its rules would exceed the API server's cost limit.
-fn unvalidated_list(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
-    let item = serde_json::json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
-    schemars::json_schema!({"type": "array", "items": item})
 }
 
 /// The versions and extensions that an operation changes.

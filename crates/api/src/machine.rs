@@ -4,6 +4,7 @@ mod configuration;
 mod drain;
 mod removal;
 
+use derive_more::Display;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, KubeSchema, ResourceExt as _};
 use schemars::JsonSchema;
@@ -22,12 +23,14 @@ use crate::conditions::{
 use crate::names;
 
 /// The role of a machine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema, Display)]
 #[serde(rename_all = "lowercase")]
 pub enum MachineRole {
     /// Runs etcd and the control plane.
+    #[display("control plane")]
     ControlPlane,
     /// Runs workloads.
+    #[display("worker")]
     Worker,
 }
 
@@ -38,15 +41,6 @@ impl MachineRole {
             Self::ControlPlane => "controlplane",
             Self::Worker => "worker",
         }
-    }
-}
-
-impl std::fmt::Display for MachineRole {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::ControlPlane => "control plane",
-            Self::Worker => "worker",
-        })
     }
 }
 
@@ -667,9 +661,7 @@ impl TalosMachine {
 
     /// Whether `step` of the removal is done.
     pub fn has_finished(&self, step: RemovalStep) -> bool {
-        let status = self.status.as_ref();
-        let removal = status.and_then(|status| status.removal.as_ref());
-        removal.is_some_and(|removal| {
+        self.removal().is_some_and(|removal| {
             let mut steps = removal.steps.iter();
             steps.any(|s| s.name == step.as_str() && s.finished_at.is_some())
         })
@@ -749,8 +741,6 @@ impl TalosMachine {
 
     /// The condition of `type_`.
     pub fn condition(&self, type_: &str) -> Option<&Condition> {
-        self.status
-            .as_ref()
-            .and_then(|s| crate::common::find_condition(&s.conditions, type_))
+        crate::common::find_condition(&self.status.as_ref()?.conditions, type_)
     }
 }

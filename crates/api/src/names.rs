@@ -181,10 +181,7 @@ pub fn lease_name(cluster: &str) -> String {
     }
     let hash = format!("{:.16x}", Sha256::digest(cluster.as_bytes()));
     // Kubernetes names are ASCII, but user input may not be.
-    let mut cut = LIMIT - hash.len() - 1;
-    while !name.is_char_boundary(cut) {
-        cut -= 1;
-    }
+    let cut = name.floor_char_boundary(LIMIT - hash.len() - 1);
     format!("{}-{hash}", name[..cut].trim_end_matches(['.', '-']))
 }
 

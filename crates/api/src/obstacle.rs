@@ -1,6 +1,8 @@
 //! Why work waits, in the one shape that objects store, plans report and the history keeps.
 
+use derive_more::Display;
 use ichor_text::shell::Command;
+use itertools::Itertools as _;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use schemars::JsonSchema;
@@ -13,7 +15,8 @@ use crate::reason::Reason;
 use crate::{TalosCluster, TalosMachine, TalosOperation};
 
 /// Why work cannot continue.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Display)]
+#[display("{message}")]
 pub struct Obstacle {
     /// A stable CamelCase identifier for the cause, such as `HealthCheckFailed`.
     #[serde(skip_serializing_if = "Reason::is_unset")]
@@ -77,12 +80,6 @@ impl Obstacle {
     }
 }
 
-impl std::fmt::Display for Obstacle {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
 impl std::error::Error for Obstacle {}
 
 /// The narrowest command that ends a wait for the storage `objects`, without a namespace.
@@ -91,28 +88,18 @@ pub fn storage_waiver(
     operation: Option<&TalosOperation>,
     objects: &[String],
 ) -> Command {
-    let (resource, name, ignored) = match operation {
-        Some(operation) => (
-            "top",
-            operation.name_any(),
-            operation.annotation(IGNORE_STORAGE),
-        ),
-        None => (
-            "tcl",
-            cluster.name_any(),
-            cluster.annotation(IGNORE_STORAGE),
-        ),
+    let (resource, name, annotations) = match operation {
+        Some(operation) => ("top", operation.name_any(), operation.annotations()),
+        None => ("tcl", cluster.name_any(), cluster.annotations()),
     };
     let annotate = Command::new("kubectl annotate").object(resource, name);
     if objects.is_empty() {
         annotate.arg(format_args!("{SKIP_STORAGE_WAIT}=true"))
     } else {
-        let all: Vec<_> = ignored
-            .into_iter()
-            .chain(objects.iter().map(String::as_str))
-            .collect();
+        let ignored = annotations.get(IGNORE_STORAGE).into_iter();
+        let all = ignored.chain(objects).join(",");
         annotate
-            .arg(format_args!("{IGNORE_STORAGE}={}", all.join(",")))
+            .arg(format_args!("{IGNORE_STORAGE}={all}"))
             .words("--overwrite")
     }
 }

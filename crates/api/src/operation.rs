@@ -1,5 +1,6 @@
 //! The TalosOperation resource: a one-time request, such as a reboot.
 
+use itertools::Itertools as _;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -480,18 +481,15 @@ pub const RESTORE_REFUSAL: &str = "spec.etcdRestore is not supported, because a 
 impl TalosOperationSpec {
     /// The name of the operation. `None` unless the spec sets exactly one.
     pub fn operation(&self) -> Option<&'static str> {
-        let mut said = [
+        let kinds = [
             self.node.as_ref().map(|node| node.action.as_str()),
             self.reboot.as_ref().map(|_| "Reboot"),
             self.upgrade.as_ref().map(|_| "Upgrade"),
             self.rollback.as_ref().map(|_| "Rollback"),
             self.etcd_snapshot.as_ref().map(|_| "EtcdSnapshot"),
             self.etcd_restore.as_ref().map(|_| "EtcdRestore"),
-        ]
-        .into_iter()
-        .flatten();
-        let one = said.next();
-        one.filter(|_| said.next().is_none())
+        ];
+        kinds.into_iter().flatten().exactly_one().ok()
     }
 
     /// Whether creating the operation requires the RBAC verb `override`.

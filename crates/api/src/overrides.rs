@@ -64,9 +64,8 @@ impl FieldDigest {
 /// value, so a public pull request may contain it.
 pub fn digest(uid: &str, path: &str, object: &Value) -> String {
     let value = object.pointer(path).map(canonical).unwrap_or_default();
-    let mut text = format!("{:x}", Sha256::digest(format!("{uid}\n{path}\n{value}")));
-    text.truncate(16);
-    text
+    let digest = Sha256::digest(format!("{uid}\n{path}\n{value}"));
+    format!("{digest:.16x}")
 }
 
 /// Sorts keys, and treats `false` and empty collections as absent, as the API types do.

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 use std::fmt;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -157,14 +158,7 @@ pub struct AwaitedDaemonSet {
 impl TalosCluster {
     /// The value of `spec.rollout`, or its defaults.
     pub fn rollout(&self) -> &RolloutSpec {
-        static DEFAULT: RolloutSpec = RolloutSpec {
-            paused: false,
-            delay: None,
-            allow_downtime: false,
-            move_virtual_ip: None,
-            windows: Vec::new(),
-            health_checks: Vec::new(),
-        };
+        static DEFAULT: LazyLock<RolloutSpec> = LazyLock::new(RolloutSpec::default);
         self.spec.rollout.as_ref().unwrap_or(&DEFAULT)
     }
 

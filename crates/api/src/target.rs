@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kube::KubeSchema;
+use kube::{KubeSchema, ResourceExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -114,10 +114,7 @@ impl MachineTarget {
         match (self.role, &self.machines, &self.selector) {
             (Some(role), None, None) => machine.spec.role == role,
             (None, Some(names), None) => names.iter().any(|n| n == name),
-            (None, None, Some(selector)) => {
-                let none = BTreeMap::new();
-                selector.matches(machine.metadata.labels.as_ref().unwrap_or(&none))
-            }
+            (None, None, Some(selector)) => selector.matches(machine.labels()),
             _ => false,
         }
     }

@@ -1,5 +1,6 @@
 //! Settings and status of Talos and Kubernetes upgrades.
 
+use derive_more::Display;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -147,7 +148,7 @@ impl InstallerFacts {
 }
 
 /// The software that an upgrade changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Display)]
 pub enum Component {
     /// Talos Linux.
     Talos,
@@ -165,12 +166,6 @@ impl Component {
             Self::Talos => "talos",
             Self::Kubernetes => "kubernetes",
         }
-    }
-}
-
-impl std::fmt::Display for Component {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        std::fmt::Debug::fmt(self, f)
     }
 }
 

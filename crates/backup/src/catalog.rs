@@ -204,8 +204,10 @@ impl Catalog {
             .filter(|key| key.starts_with(&stem))
             .filter_map(|key| key.strip_suffix(MANIFEST))
             .collect();
-        let (mut backups, mut deleted, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
-        let mut misdated = Vec::new();
+        let mut catalog = Self {
+            failed,
+            ..Self::default()
+        };
         let deadline = Instant::now() + READ_LIMIT;
         for batch in keys.chunks(8) {
             let manifests = batch
@@ -215,7 +217,7 @@ impl Catalog {
                 let found = found
                     .unwrap_or(Err(Error::Request("read a manifest", Cause::Stalled)))
                     .unwrap_or_else(|error| {
-                        unreadable.push((format!("{key}{MANIFEST}"), error));
+                        catalog.unreadable.push((format!("{key}{MANIFEST}"), error));
                         None
                     });
                 let is_own = |m: &Manifest| {
@@ -225,26 +227,19 @@ impl Catalog {
                 };
                 match (found.filter(is_own), sizes.get(*key)) {
                     (Some(found), Some(_)) if is_misdated(found.taken_at, now) => {
-                        misdated.push(found.key);
+                        catalog.misdated.push(found.key);
                     }
-                    (Some(found), Some(size)) if found.size == *size => backups.push(found),
-                    (Some(found), None) => deleted.push(found.key),
+                    (Some(found), Some(size)) if found.size == *size => catalog.backups.push(found),
+                    (Some(found), None) => catalog.deleted.push(found.key),
                     _ => {}
                 }
             }
-            if backups.len() + unreadable.len() >= limit || Instant::now() >= deadline {
+            let read = catalog.backups.len() + catalog.unreadable.len();
+            if read >= limit || Instant::now() >= deadline {
                 break;
             }
         }
-        Ok(Self {
-            backups,
-            unreadable,
-            deleted,
-            misdated,
-            pruned: Vec::new(),
-            failed,
-            sizes,
-        })
+        Ok(Self { sizes, ..catalog })
     }
 
     /// Whether any object had this key when the bucket was listed.

@@ -5,9 +5,9 @@
 #[cfg(test)]
 mod tests;
 
-use std::fmt::Write as _;
 use std::io::{self, Write};
 
+use data_encoding::HEXLOWER;
 use prost::Message;
 use ring::digest::{self, SHA256};
 use serde::{Deserialize, Serialize};
@@ -186,7 +186,7 @@ impl Hasher {
             return Err(Error::Checksum);
         }
         self.context.update(&self.tail);
-        Ok(hex(self.context.finish()))
+        Ok(HEXLOWER.encode(self.context.finish().as_ref()))
     }
 }
 
@@ -208,15 +208,5 @@ impl Write for Hasher {
 
 /// The SHA-256 of `bytes`, in hex.
 pub fn sha256(bytes: &[u8]) -> String {
-    hex(digest::digest(&SHA256, bytes))
-}
-
-fn hex(digest: digest::Digest) -> String {
-    digest
-        .as_ref()
-        .iter()
-        .fold(String::new(), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}");
-            text
-        })
+    HEXLOWER.encode(digest::digest(&SHA256, bytes).as_ref())
 }

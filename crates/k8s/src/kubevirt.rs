@@ -4,7 +4,7 @@ use ichor_text::printable;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
-use crate::json::text;
+use crate::json::{items, text};
 use crate::reader::{DirectReader, Foreign, ForeignKind, ReadError};
 
 const INSTANCES: ForeignKind = ForeignKind {
@@ -30,10 +30,7 @@ pub async fn why_immovable(reader: &DirectReader, pod: &Pod) -> Result<Option<St
     else {
         return Ok(None);
     };
-    let mut conditions = instance["status"]["conditions"]
-        .as_array()
-        .into_iter()
-        .flatten();
+    let mut conditions = items(&instance, "/status/conditions");
     let refusal = conditions.find(|c| c["type"] == "LiveMigratable" && c["status"] == "False");
     let refusal = refusal.filter(|_| instance["spec"]["evictionStrategy"] == "LiveMigrate");
     Ok(refusal.map(|condition| {

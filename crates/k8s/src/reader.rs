@@ -171,10 +171,11 @@ impl DirectReader {
     }
 
     async fn bounded<T>(
-        deadline: Duration,
+        &self,
         what: String,
         read: BoxFuture<'_, Result<T, kube::Error>>,
     ) -> Result<T, ReadError> {
+        let deadline = self.deadline;
         match tokio::time::timeout(deadline, read).await {
             Err(_) => Err(ReadError::Timeout { what, deadline }),
             Ok(Err(source)) => Err(ReadError::Api {
@@ -297,7 +298,7 @@ impl DirectReader {
                 Err(error) => Err(error),
             }
         };
-        Self::bounded(self.deadline, what, read.boxed()).await
+        self.bounded(what, read.boxed()).await
     }
 
     /// The object, or `None` if it does not exist.
@@ -308,7 +309,7 @@ impl DirectReader {
     ) -> Result<Option<K>, ReadError> {
         let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
         let what = format!("{} {namespace}/{name}", K::kind(&()));
-        Self::bounded(self.deadline, what, api.get_opt(name).boxed()).await
+        self.bounded(what, api.get_opt(name).boxed()).await
     }
 
     /// The TalosCluster of `operation`, or `None` if it does not exist.
@@ -327,7 +328,7 @@ impl DirectReader {
     ) -> Result<Option<K>, ReadError> {
         let api: Api<K> = Api::all(self.client.clone());
         let what = format!("{} {name}", K::kind(&()));
-        Self::bounded(self.deadline, what, api.get_opt(name).boxed()).await
+        self.bounded(what, api.get_opt(name).boxed()).await
     }
 
     /// Every object of the namespace that `selector` (a field selector) matches.
@@ -364,13 +365,9 @@ impl DirectReader {
                 .map_err(kube::Error::BuildRequest)?;
             self.client.request::<List>(request).await
         };
-        let list = Self::bounded(self.deadline, what, read.boxed()).await?;
-        Ok(list
-            .items
-            .into_iter()
-            .flatten()
-            .map(|item| item.metadata)
-            .collect())
+        let list = self.bounded(what, read.boxed()).await?;
+        let items = list.items.into_iter().flatten();
+        Ok(items.map(|item| item.metadata).collect())
     }
 
     /// Every object of all namespaces.
@@ -426,8 +423,9 @@ impl DirectReader {
         }
         let mut items = Vec::new();
         loop {
-            let page =
-                Self::bounded(self.deadline, what.clone(), api.list(&params).boxed()).await?;
+            let page = self
+                .bounded(what.clone(), api.list(&params).boxed())
+                .await?;
             if items.is_empty() {
                 // Most lists have one page, which need not be copied.
                 items = page.items;
@@ -497,7 +495,7 @@ impl DirectReader {
             .fields(&format!("spec.clusterRef.name={cluster},spec.role={role}"))
             .limit(FIRST_WORKERS);
         let what = format!("talosmachines in {namespace}");
-        let page = Self::bounded(self.deadline, what, api.list(&params).boxed()).await?;
+        let page = self.bounded(what, api.list(&params).boxed()).await?;
         Ok(FreshMachines(page.items))
     }
 
@@ -555,13 +553,6 @@ pub enum Foreign {
 /// Machines of one cluster, sorted by name.
 ///
 /// Only a [`DirectReader`] creates this type, so the quorum rules never count from a cache.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Deref)]
+#[deref(forward)]
 pub struct FreshMachines(Vec<ichor_api::TalosMachine>);
-
-impl std::ops::Deref for FreshMachines {
-    type Target = [ichor_api::TalosMachine];
-
-    fn deref(&self) -> &Self::Target {
-        &self.0
-    }
-}

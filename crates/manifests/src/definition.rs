@@ -5,6 +5,7 @@ use ichor_api::names::GROUP;
 use ichor_gates::expression::convert;
 use ichor_k8s::json::text;
 use ichor_machine_config::schema::suggest;
+use itertools::Itertools as _;
 use serde_json::Value;
 
 use crate::InvalidRules;
@@ -191,23 +192,13 @@ impl Definition {
                 ));
             }
             ErrorKind::Type { got, want } => {
-                let names = want
-                    .iter()
-                    .map(|own| own.to_string())
-                    .filter(|name| name != "null");
-                format!(
-                    "must have the type {}, not {got}",
-                    names.collect::<Vec<_>>().join(" or ")
-                )
+                let names = want.iter().map(|kind| kind.to_string());
+                let names = names.filter(|name| name != "null").join(" or ");
+                format!("must have the type {names}, not {got}")
             }
             ErrorKind::Enum { want } => {
-                format!(
-                    "must be {}",
-                    want.iter()
-                        .filter_map(Value::as_str)
-                        .collect::<Vec<_>>()
-                        .join(" or ")
-                )
+                let choices = want.iter().filter_map(Value::as_str).join(" or ");
+                format!("must be {choices}")
             }
             ErrorKind::Pattern { want, .. } => match schema["description"].as_str() {
                 Some(description) => format!(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ichor_api::names::CLUSTERS_NAMESPACE;
 use ichor_api::operation::{RESET_REFUSAL, RESTORE_REFUSAL};
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine};
 use ichor_k8s::json::text;
@@ -14,9 +15,6 @@ use crate::definition::{Definition, KINDS};
 use crate::finding::{Finding, Key, Problem, Severity, child};
 use crate::policy::Policy;
 use crate::{InvalidRules, rules};
-
-/// The namespace of manifests that name none, unless all others name the same one.
-const NAMESPACE: &str = "ichor-clusters";
 
 const RESTORE: &str = "/spec/etcdRestore";
 
@@ -103,12 +101,11 @@ pub fn review(before: &[&Value], after: &[&Value], now: Timestamp) -> Result<Rev
     let reviewer = Reviewer {
         definitions: Definition::all()?,
         policy: Policy::new()?,
-        namespace: if let [only] = named[..] {
-            only
-        } else {
-            NAMESPACE
-        }
-        .to_owned(),
+        // Manifests that name no namespace get the one that all others name, or else the default.
+        namespace: match named[..] {
+            [only] => only.to_owned(),
+            _ => CLUSTERS_NAMESPACE.to_owned(),
+        },
     };
     let mut review = Review {
         has_namespaces: !named.is_empty(),

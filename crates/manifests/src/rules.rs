@@ -43,7 +43,10 @@ pub(crate) fn all(
         let old = before.machines.get(key);
         old.is_some_and(|old| old.spec.approved)
     };
-    let earlier = Claims::of(&before.machines);
+    let mut earlier = Claims::default();
+    for (key, machine) in &before.machines {
+        earlier.add(key, machine);
+    }
     let mut control_planes = BTreeMap::<_, Vec<TalosMachine>>::new();
     // Of two machines that conflict, the new one is refused.
     let mut machines: Vec<_> = after.machines.iter().collect();
@@ -66,7 +69,7 @@ pub(crate) fn all(
             own.push(Problem::new(NotChecked, "", message));
         }
         claims.add(key, new);
-        let owner = cluster_key(key, &new.spec.cluster_ref.name);
+        let owner = sibling(key, "TalosCluster", &new.spec.cluster_ref.name);
         match after.clusters.get(&owner) {
             None => own.extend(missing(&owner, after)),
             Some(cluster) if new.is_control_plane() && new.spec.approved => {
@@ -105,9 +108,10 @@ pub(crate) fn switches(old: Option<&Value>, new: &Value) -> Vec<Problem> {
         .collect()
 }
 
-fn cluster_key(member: &Key, name: &str) -> Key {
+/// The key of an object in the namespace of `member`.
+fn sibling(member: &Key, kind: &str, name: &str) -> Key {
     Key {
-        kind: "TalosCluster".to_owned(),
+        kind: kind.to_owned(),
         name: name.to_owned(),
         ..member.clone()
     }
@@ -147,10 +151,8 @@ fn unknown_pin_targets(key: &Key, cluster: &TalosCluster, all: &Objects) -> Vec<
     let pins = cluster.spec.talos.pins.iter();
     let names = pins.flat_map(|pin| pin.target.machines.iter().flatten());
     let is_worker = |name: &String| {
-        let mut machines = all.machines.iter();
-        machines.any(|(m, machine)| {
-            m.namespace == key.namespace && m.name == *name && !machine.is_control_plane()
-        })
+        let machine = all.machines.get(&sibling(key, "TalosMachine", name));
+        machine.is_some_and(|machine| !machine.is_control_plane())
     };
     let unknown = names.filter(|name| !all.machines.is_empty() && !is_worker(name));
     let warn = |name| {
@@ -162,10 +164,11 @@ fn unknown_pin_targets(key: &Key, cluster: &TalosCluster, all: &Objects) -> Vec<
 
 /// A machine whose name is misspelled would be upgraded without its installer.
 fn unknown_installer_targets(key: &Key, cluster: &TalosCluster, all: &Objects) -> Vec<Problem> {
-    let entries = cluster.spec.upgrades.iter().flat_map(|u| &u.installers);
+    let entries = cluster.installers().iter();
     let names = entries.flat_map(|entry| entry.target.machines.iter().flatten());
     let is_known = |name: &String| {
-        (all.machines.keys()).any(|m| m.namespace == key.namespace && m.name == *name)
+        all.machines
+            .contains_key(&sibling(key, "TalosMachine", name))
     };
     let unknown = names.filter(|name| !all.machines.is_empty() && !is_known(name));
     let warn = |name| {
@@ -183,7 +186,7 @@ fn of_patch(
     new: &TalosConfigPatch,
     all: &Objects,
 ) -> Vec<Problem> {
-    let owner = cluster_key(key, &new.spec.cluster_ref.name);
+    let owner = sibling(key, "TalosCluster", &new.spec.cluster_ref.name);
     let cluster = all.clusters.get(&owner);
     let mut problems = cluster.map_or_else(|| missing(&owner, all), |_| Vec::new());
     let manages_kubernetes =
@@ -207,13 +210,7 @@ fn of_patch(
         );
         problems.push(Problem::new(NotChecked, "", message));
     }
-    let find = |name: &str| {
-        all.machines.get(&Key {
-            kind: "TalosMachine".to_owned(),
-            name: name.to_owned(),
-            ..key.clone()
-        })
-    };
+    let find = |name: &str| all.machines.get(&sibling(key, "TalosMachine", name));
     match patch::named_machines(new, find) {
         Ok(None) => {}
         Ok(Some(_)) if all.machines.is_empty() => {
@@ -241,21 +238,13 @@ enum Claim {
 struct Claims<'m>(BTreeMap<(Key, Claim), Vec<&'m TalosMachine>>);
 
 impl<'m> Claims<'m> {
-    fn of(machines: &'m BTreeMap<Key, TalosMachine>) -> Self {
-        let mut claims = Self::default();
-        for (key, machine) in machines {
-            claims.add(key, machine);
-        }
-        claims
-    }
-
     fn keys(key: &Key, machine: &TalosMachine) -> Vec<(Key, Claim)> {
         let spec = &machine.spec;
         let claims = [Claim::Address(canonical(&spec.address))]
             .into_iter()
             .chain(spec.node_name.clone().map(Claim::Node));
         claims
-            .map(|claim| (cluster_key(key, &spec.cluster_ref.name), claim))
+            .map(|claim| (sibling(key, "TalosCluster", &spec.cluster_ref.name), claim))
             .collect()
     }
 

@@ -3,7 +3,7 @@
 //! Administrators paste these commands, and other users choose many of the names in them.
 //! Only string literals are written as they are. Every other argument is quoted.
 
-use std::fmt::{self, Display, Write as _};
+use std::fmt::{Display, Write as _};
 
 use crate::is_unprintable;
 
@@ -15,7 +15,7 @@ use crate::is_unprintable;
 /// let command = Command::new("kubectl describe").object("pdb", "web$(id)").namespace("shop");
 /// assert_eq!(command.to_string(), "kubectl describe pdb 'web$(id)' -n shop");
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 #[must_use]
 pub struct Command(String);
 
@@ -75,12 +75,6 @@ impl Command {
             self.0.push_str(text);
         }
         self
-    }
-}
-
-impl Display for Command {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 

@@ -29,7 +29,7 @@ impl DirectReader {
                 let request = request.map_err(kube::Error::BuildRequest)?;
                 self.client.request::<ObjectList<K>>(request).await
             };
-            let page = Self::bounded(self.deadline, what.clone(), read.boxed()).await?;
+            let page = self.bounded(what.clone(), read.boxed()).await?;
             for mut object in page.items {
                 object.meta_mut().managed_fields = None;
                 visit(object);
