@@ -7,7 +7,7 @@ use k8s_openapi::api::authorization::v1::{
 };
 use kube::api::{Api, PostParams};
 
-use crate::answer::{Refusal, require, said};
+use crate::answer::{Admitted, Refusal, require, said};
 use crate::judge::Judge;
 use crate::record::OverrideUse;
 use crate::review::Request;
@@ -19,9 +19,9 @@ impl Judge {
         request: &Request,
         rule: &'static str,
         change: &str,
-    ) -> Result<OverrideUse, Refusal> {
+    ) -> Result<Admitted, Refusal> {
         if self.may_override(request).await? {
-            return Ok(OverrideUse::of(rule));
+            return Ok(Admitted::overriding(Some(OverrideUse::of(rule))));
         }
         let permission = override_permission(request, &request.resource.resource, request.name());
         let message = format!("{change} outside Git requires {permission}");
@@ -99,11 +99,11 @@ impl Judge {
         let api: Api<SubjectAccessReview> = Api::all(self.client.clone());
         let params = PostParams::default();
         let asked = tokio::time::timeout(self.limits.lookup, api.create(&params, &review));
-        let cannot_tell = |cause: String| Refusal::CannotTell {
-            cause: format!(
+        let cannot_tell = |cause: String| {
+            Refusal::CannotTell(format!(
                 "the SubjectAccessReview for user {} (verb {verb} on {resource} {name}) failed: {cause}",
                 user.username,
-            ),
+            ))
         };
         match asked.await {
             Err(_) => Err(cannot_tell(format!(

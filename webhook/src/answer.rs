@@ -1,6 +1,6 @@
 //! The result of an admission review: admitted with warnings, or refused.
 
-use ichor_k8s::reader::ReadError;
+use ichor_k8s::reader::{ReadError, api_cause};
 use ichor_rules::{Check, Verdict};
 
 use crate::policy;
@@ -32,6 +32,14 @@ impl Admitted {
     pub fn exempt(exemption: &'static str) -> Self {
         Self {
             exemption: Some(exemption),
+            ..Self::default()
+        }
+    }
+
+    /// Admits a request that may have used the verb `override`.
+    pub fn overriding(crossing: Option<OverrideUse>) -> Self {
+        Self {
+            crossing,
             ..Self::default()
         }
     }
@@ -107,19 +115,13 @@ pub enum Refusal {
         message: String,
     },
     /// The request is malformed, or this path does not handle its resource: 400.
-    #[error("{message}")]
-    Unreadable {
-        /// What is wrong with the request.
-        message: String,
-    },
+    #[error("{0}")]
+    Unreadable(String),
     /// Data needed for the decision could not be read: 503. Never treated as an approval.
     #[error(
-        "the admission checks could not be completed: {cause}. Nothing was changed. Try again, and if the error persists, run: kubectl ichor doctor"
+        "the admission checks could not be completed: {0}. Nothing was changed. Try again, and if the error persists, run: kubectl ichor doctor"
     )]
-    CannotTell {
-        /// Why the checks could not be completed.
-        cause: String,
-    },
+    CannotTell(String),
 }
 
 impl From<ichor_admission::Violation> for Refusal {
@@ -141,8 +143,8 @@ impl Refusal {
     pub fn code(&self) -> u16 {
         match self {
             Self::Rule { .. } | Self::Tracked { .. } => 403,
-            Self::Unreadable { .. } => 400,
-            Self::CannotTell { .. } => 503,
+            Self::Unreadable(_) => 400,
+            Self::CannotTell(_) => 503,
         }
     }
 
@@ -150,8 +152,8 @@ impl Refusal {
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Rule { .. } | Self::Tracked { .. } => "Forbidden",
-            Self::Unreadable { .. } => "BadRequest",
-            Self::CannotTell { .. } => "ServiceUnavailable",
+            Self::Unreadable(_) => "BadRequest",
+            Self::CannotTell(_) => "ServiceUnavailable",
         }
     }
 
@@ -168,8 +170,8 @@ impl Refusal {
         match self {
             Self::Rule { rule, .. } => rule,
             Self::Tracked { .. } => TRACKED,
-            Self::Unreadable { .. } => "unreadable",
-            Self::CannotTell { .. } => CANNOT_TELL,
+            Self::Unreadable(_) => "unreadable",
+            Self::CannotTell(_) => CANNOT_TELL,
         }
     }
 }
@@ -177,12 +179,7 @@ impl Refusal {
 /// Formats an API error without kube's debug representation.
 pub(crate) fn said(error: &kube::Error) -> String {
     match error {
-        kube::Error::Api(status) if status.reason.is_empty() => {
-            format!("{} ({})", status.message, status.code)
-        }
-        kube::Error::Api(status) => {
-            format!("{} ({} {})", status.message, status.code, status.reason)
-        }
+        kube::Error::Api(_) => api_cause(error),
         other => {
             // The outer error of a failed connection is only "client error (Connect)".
             let causes = std::iter::successors(std::error::Error::source(other), |e| e.source());
@@ -196,13 +193,10 @@ pub(crate) fn said(error: &kube::Error) -> String {
 
 impl From<ReadError> for Refusal {
     fn from(error: ReadError) -> Self {
-        let cause = match &error {
-            ReadError::Api { what, source } => {
-                format!("failed to read {what}: {}", said(source))
-            }
+        Self::CannotTell(match &error {
+            ReadError::Api { what, source } => format!("failed to read {what}: {}", said(source)),
             ReadError::Timeout { .. } => error.to_string(),
-        };
-        Self::CannotTell { cause }
+        })
     }
 }
 

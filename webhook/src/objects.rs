@@ -83,33 +83,21 @@ pub(crate) fn gains_an_owner(old: Option<&Value>, new: &Value) -> bool {
 /// JSON pointers to the fields that differ between `old` and `new`. Maps are compared by key, and
 /// lists as a whole. Ignores the status and the metadata that the API server maintains.
 pub(crate) fn changes(old: &Value, new: &Value) -> Vec<String> {
-    fn compare(old: Option<&Value>, new: Option<&Value>, at: &str, found: &mut Vec<String>) {
+    fn compare(old: &Value, new: &Value, at: &str, found: &mut Vec<String>) {
         if old == new {
             return;
         }
-        let (before, after) = (
-            old.and_then(Value::as_object),
-            new.and_then(Value::as_object),
-        );
         // Compare an added or removed map by its fields, so that an empty map equals a missing one.
-        let map = |value: Option<&Value>| value.is_none_or(|v| v.is_object() || v.is_null());
-        if !map(old) || !map(new) {
+        let is_map = |value: &Value| value.is_object() || value.is_null();
+        if !is_map(old) || !is_map(new) {
             found.push(at.to_owned());
             return;
         }
-        let keys: BTreeSet<&String> = before
-            .into_iter()
-            .chain(after)
-            .flat_map(serde_json::Map::keys)
-            .collect();
+        let maps = [old, new].into_iter().filter_map(Value::as_object);
+        let keys: BTreeSet<&String> = maps.flat_map(serde_json::Map::keys).collect();
         for key in keys {
             let at = format!("{at}/{}", key.replace('~', "~0").replace('/', "~1"));
-            compare(
-                before.and_then(|map| map.get(key)),
-                after.and_then(|map| map.get(key)),
-                &at,
-                found,
-            );
+            compare(&old[key], &new[key], &at, found);
         }
     }
     let written = |object: &Value| {
@@ -120,7 +108,7 @@ pub(crate) fn changes(old: &Value, new: &Value) -> Vec<String> {
         object
     };
     let mut found = Vec::new();
-    compare(Some(&written(old)), Some(&written(new)), "", &mut found);
+    compare(&written(old), &written(new), "", &mut found);
     found
 }
 
@@ -147,10 +135,7 @@ pub(crate) fn changes_only_consent(old: &Value, new: &Value) -> bool {
             spec.remove("address");
         }
         if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
-            if let Some(annotations) = metadata
-                .get_mut("annotations")
-                .and_then(Value::as_object_mut)
-            {
+            if let Some(Value::Object(annotations)) = metadata.get_mut("annotations") {
                 annotations.retain(|key, _| !names::CONSENT_ANNOTATIONS.contains(&key.as_str()));
             }
             // The API treats missing annotations and an empty map alike.

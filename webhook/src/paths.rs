@@ -90,14 +90,12 @@ impl Entry {
     pub async fn judge(self, judge: &Judge, request: &Request) -> Result<Admitted, Refusal> {
         let resource = &request.resource;
         if !self.judges(&resource.group, &resource.resource) {
-            return Err(Refusal::Unreadable {
-                message: format!(
-                    "ValidatingWebhookConfiguration ichor sends {}.{} to the path {}, which does not handle that resource. Reapply Ichor's manifests",
-                    resource.resource,
-                    resource.group,
-                    self.path()
-                ),
-            });
+            return Err(Refusal::Unreadable(format!(
+                "ValidatingWebhookConfiguration ichor sends {}.{} to the path {}, which does not handle that resource. Reapply Ichor's manifests",
+                resource.resource,
+                resource.group,
+                self.path()
+            )));
         }
         // The rules apply to objects. Only RBAC controls writes to the status.
         if !request.sub_resource.is_empty() {
@@ -117,7 +115,7 @@ impl Entry {
             .warnings
             .extend(switches::warnings(|key| request.newly_set(key)));
         match rules {
-            Err(Refusal::CannotTell { cause }) if self == Self::Holders => {
+            Err(Refusal::CannotTell(cause)) if self == Self::Holders => {
                 Ok(admitted.unchecked(request, &cause))
             }
             rules => rules.map(|rules| admitted.and(rules)),

@@ -70,6 +70,14 @@ impl OverrideUse {
         }
     }
 
+    /// An override of GitOps ownership, which `told` may leave in doubt.
+    pub(crate) fn of_tracked(told: Told) -> Self {
+        Self {
+            told,
+            ..Self::of(TRACKED)
+        }
+    }
+
     /// Whether the rule is known to have applied.
     pub fn is_certain(&self) -> bool {
         matches!(self.told, Told::Crossed)

@@ -148,14 +148,11 @@ impl Request {
         let Some(request) = review.get("request").filter(|r| r.is_object()) else {
             return Err(broken(None, &".request is missing"));
         };
-        let uid = request
-            .get("uid")
-            .and_then(Value::as_str)
-            .map(str::to_owned);
-        if uid.as_deref().unwrap_or_default().is_empty() {
+        let uid = objects::text(request, "/uid");
+        if uid.is_empty() {
             return Err(broken(None, &".request.uid is missing"));
         }
-        Self::deserialize(request).map_err(|e| broken(uid, &e))
+        Self::deserialize(request).map_err(|e| broken(Some(uid.to_owned()), &e))
     }
 
     /// The object's name. Prefers the name in the object, because a request that deletes a
@@ -208,12 +205,12 @@ impl Request {
     }
 
     fn typed<T: DeserializeOwned>(&self, value: Option<&Value>, which: &str) -> Result<T, Refusal> {
-        let unreadable = |cause: &dyn std::fmt::Display| Refusal::Unreadable {
-            message: format!(
+        let unreadable = |cause: &dyn std::fmt::Display| {
+            Refusal::Unreadable(format!(
                 "cannot validate {} {}: request.{which} {cause}",
                 self.resource.resource,
                 self.name()
-            ),
+            ))
         };
         match value.filter(|v| !v.is_null()) {
             None => Err(unreadable(&"is missing")),
@@ -229,15 +226,14 @@ impl Request {
 /// The response to request `uid`. kubectl prints refusals and warnings unchanged, so this is where
 /// control characters from objects are escaped.
 pub fn response(uid: &str, user: &str, judged: &Result<Admitted, Refusal>) -> Value {
-    let mut audit = serde_json::Map::new();
-    audit.insert("user".into(), json!(user));
+    let mut audit = json!({ "user": user });
     let mut response = match judged {
         Ok(admitted) => {
             if let Some(rule) = admitted.rule() {
-                audit.insert("rule".into(), json!(rule));
+                audit["rule"] = json!(rule);
             }
             if let Some(manager) = &admitted.manager {
-                audit.insert("manager".into(), json!(manager));
+                audit["manager"] = json!(manager);
             }
             let mut response = json!({ "uid": uid, "allowed": true });
             let warnings: Vec<_> = admitted.warnings.iter().map(|w| printable(w)).collect();
@@ -247,9 +243,9 @@ pub fn response(uid: &str, user: &str, judged: &Result<Admitted, Refusal>) -> Va
             response
         }
         Err(refusal) => {
-            audit.insert("rule".into(), json!(refusal.rule_name()));
+            audit["rule"] = json!(refusal.rule_name());
             if let Some(manager) = refusal.manager() {
-                audit.insert("manager".into(), json!(manager));
+                audit["manager"] = json!(manager);
             }
             json!({
                 "uid": uid,
@@ -265,6 +261,6 @@ pub fn response(uid: &str, user: &str, judged: &Result<Admitted, Refusal>) -> Va
             })
         }
     };
-    response["auditAnnotations"] = Value::Object(audit);
+    response["auditAnnotations"] = audit;
     json!({ "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response })
 }

@@ -98,7 +98,7 @@ impl Webhook {
 
     /// A handle that reports whether the server can serve TLS; for `/readyz`.
     pub fn readiness(&self) -> Readiness {
-        Readiness::new(self.certificates.clone())
+        Readiness(self.certificates.clone())
     }
 
     /// The state that the reviews share. [`Judge::settled`] waits for pending audit records.
@@ -199,7 +199,7 @@ async fn answer(entry: Entry, judge: Arc<Judge>, body: Result<Bytes, BytesReject
             uid: Some(uid),
             message,
         }) => {
-            let refused = Err(Refusal::Unreadable { message });
+            let refused = Err(Refusal::Unreadable(message));
             return Json(review::response(&uid, "", &refused)).into_response();
         }
     };
@@ -212,26 +212,24 @@ async fn answer(entry: Entry, judge: Arc<Judge>, body: Result<Bytes, BytesReject
     {
         admitted.warnings.insert(0, OVERRIDE_RECEIPT.to_owned());
     }
+    let path = entry.as_str();
     let labels = ReviewLabels {
-        path: entry.as_str(),
+        path,
         answer: judged
             .as_ref()
             .map_or_else(Refusal::rule_name, |_| "allowed"),
     };
     judge.metrics.reviews.get_or_create(&labels).inc();
-    judge
-        .metrics
-        .durations
-        .get_or_create(&PathLabels {
-            path: entry.as_str(),
-        })
-        .observe(began.elapsed().as_secs_f64());
+    let (durations, seconds) = (&judge.metrics.durations, began.elapsed().as_secs_f64());
+    durations
+        .get_or_create(&PathLabels { path })
+        .observe(seconds);
     let user = request.user_info.username.clone();
     let response = Json(review::response(&request.uid, &user, &judged));
     match judged {
         Ok(admitted) => record::spawn(&judge, request, admitted),
         Err(refusal) => tracing::info!(
-            path = entry.as_str(), %user, operation = ?request.operation,
+            path, %user, operation = ?request.operation,
             object = %format!("{}/{}", request.namespace, request.name()),
             dry_run = request.dry_run, rule = refusal.rule_name(), "admission request denied: {refusal}"
         ),
@@ -264,7 +262,7 @@ async fn judged(
     };
     let caught = AssertUnwindSafe(bounded).catch_unwind();
     let cause = match tokio::time::timeout(limit, caught).await {
-        Ok(Ok(Err(Refusal::CannotTell { cause }))) => cause,
+        Ok(Ok(Err(Refusal::CannotTell(cause)))) => cause,
         Ok(Ok(judged)) => return judged,
         Ok(Err(_)) => "internal error in the webhook (the agent's log has the panic)".to_owned(),
         Err(_) => format!(
@@ -275,5 +273,5 @@ async fn judged(
     if entry == Entry::Holders {
         return Ok(Admitted::default().unchecked(request, &cause));
     }
-    Err(Refusal::CannotTell { cause })
+    Err(Refusal::CannotTell(cause))
 }

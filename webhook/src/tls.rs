@@ -31,15 +31,12 @@ pub enum TlsError {
         /// What is wrong with it.
         why: String,
     },
-    /// The certificate authority has not been created yet.
+    /// The certificate authority has not been created in this namespace yet.
     #[error(
-        "Secret {namespace}/{SECRET} with the webhook CA does not exist. Check the Deployment that creates it: {}",
-        publisher_logs(namespace)
+        "Secret {0}/{SECRET} with the webhook CA does not exist. Check the Deployment that creates it: {logs}",
+        logs = publisher_logs(.0)
     )]
-    NoAuthority {
-        /// The Secret's namespace.
-        namespace: String,
-    },
+    NoAuthority(String),
     /// A file that cannot be read.
     #[error("failed to read {path}: {source}")]
     File {
@@ -58,12 +55,16 @@ pub enum TlsError {
         #[source]
         source: Box<kube::Error>,
     },
-    /// An API request timed out.
-    #[error("failed to {what}: the API server did not respond within {} s", API_DEADLINE.as_secs())]
-    Silent {
-        /// The attempted action.
-        what: String,
-    },
+    /// The API request for this action timed out.
+    #[error("failed to {0}: the API server did not respond within {seconds} s", seconds = API_DEADLINE.as_secs())]
+    Silent(String),
+}
+
+fn unusable(what: &str, why: impl std::fmt::Display) -> TlsError {
+    TlsError::Unusable {
+        what: what.to_owned(),
+        why: why.to_string(),
+    }
 }
 
 fn publisher_logs(namespace: &str) -> Command {
@@ -86,7 +87,7 @@ pub(crate) async fn ask<T>(
             what: what(),
             source: Box::new(source),
         }),
-        Err(_) => Err(TlsError::Silent { what: what() }),
+        Err(_) => Err(TlsError::Silent(what())),
     }
 }
 

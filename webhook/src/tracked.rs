@@ -10,15 +10,6 @@ use crate::judge::Judge;
 use crate::objects;
 use crate::review::{Operation, Request};
 
-/// The warnings for a user with the verb `override`, and the ownership decision behind them.
-#[derive(Default)]
-pub(crate) struct Told {
-    /// The object's GitOps owner, if it was determined in time.
-    pub decision: Option<TrackingDecision>,
-    /// Warnings for kubectl to show.
-    pub warnings: Vec<String>,
-}
-
 /// The result of an owner lookup task. If the task failed, the owner is unknown.
 pub(crate) fn joined(answer: Result<TrackingDecision, JoinError>) -> TrackingDecision {
     answer.unwrap_or_else(|error| {
@@ -65,22 +56,18 @@ impl Judge {
         })
     }
 
-    /// Waits until `deadline` for the object's GitOps owner and the forecast for the write. After
-    /// the deadline, the write is admitted without that information.
-    pub(crate) async fn told(
+    /// The warnings for a user with the verb `override`. They include the forecast for the write,
+    /// if that is ready by `deadline`.
+    pub(crate) async fn warnings(
         &self,
         request: &Request,
         stored: &Value,
-        asked: &mut JoinHandle<TrackingDecision>,
+        decision: &TrackingDecision,
         deadline: Instant,
-    ) -> Told {
-        let Ok(decision) = tokio::time::timeout_at(deadline, asked).await else {
-            return Told::default();
-        };
-        let decision = joined(decision);
+    ) -> Vec<String> {
         let object = object_of(request, stored);
         let mut warnings = Vec::new();
-        match &decision {
+        match decision {
             TrackingDecision::Known(nobody) if !nobody.is_managed() => {
                 warnings.extend(nobody.dropped());
             }
@@ -90,7 +77,7 @@ impl Judge {
                 warnings.push(format!(
                     "{object} is managed by {manager}. This override changes only the cluster; make the same change in Git"
                 ));
-                let forecast = self.forecast(request, stored, &decision);
+                let forecast = self.forecast(request, stored, decision);
                 if let Ok(Some(notice)) = tokio::time::timeout_at(deadline, forecast).await {
                     warnings.extend(notice.lines().map(|line| line.trim().to_owned()));
                 }
@@ -99,10 +86,7 @@ impl Judge {
                 "the change is allowed as an override, but the GitOps owner of {object} is unknown and a sync might revert it: {why}"
             )),
         }
-        Told {
-            decision: Some(decision),
-            warnings,
-        }
+        warnings
     }
 
     /// Describes how the GitOps tool will react to the write.

@@ -24,10 +24,9 @@ pub(super) async fn authorize(
     old: Option<&TalosCluster>,
     new: &TalosCluster,
 ) -> Result<Admitted, Refusal> {
-    let mut admitted = Admitted::default();
     if !request.exempt && old.is_some() && sets_destination(old, new) {
         let change = "a backup contains every Secret of the cluster, so setting spec.backup.s3 or spec.backup.recipients";
-        admitted.crossing = Some(judge.require_override(request, BACKUP_GATE, change).await?);
+        return judge.require_override(request, BACKUP_GATE, change).await;
     }
-    Ok(admitted)
+    Ok(Admitted::default())
 }

@@ -10,7 +10,7 @@ use ichor_text::count;
 
 use super::{backup, mode, rollout, upgrade};
 use crate::access::override_permission;
-use crate::answer::{Admitted, Refusal, TRACKED};
+use crate::answer::{Admitted, Refusal};
 use crate::judge::Judge;
 use crate::objects;
 use crate::record::{OverrideUse, Told};
@@ -84,24 +84,17 @@ async fn tracked_machines(judge: &Judge, request: &Request) -> Result<Admitted, 
         .may_override_object(request, "talosmachines", "")
         .await?
     {
-        return Ok(Admitted {
-            crossing: Some(OverrideUse {
-                told: match unknown {
-                    Some(why) if tracked.is_empty() => Told::CannotTell(why),
-                    _ => Told::Crossed,
-                },
-                ..OverrideUse::of(TRACKED)
-            }),
-            ..Admitted::default()
-        });
+        let told = match unknown {
+            Some(why) if tracked.is_empty() => Told::CannotTell(why),
+            _ => Told::Crossed,
+        };
+        return Ok(Admitted::overriding(Some(OverrideUse::of_tracked(told))));
     }
     let Some(manager) = managers.into_iter().next() else {
         let why = unknown.map(|why| why.to_string()).unwrap_or_default();
-        return Err(Refusal::CannotTell {
-            cause: format!(
-                "the GitOps owner of the machines in TalosCluster {name} is unknown: {why}"
-            ),
-        });
+        return Err(Refusal::CannotTell(format!(
+            "the GitOps owner of the machines in TalosCluster {name} is unknown: {why}"
+        )));
     };
     Err(Refusal::Tracked {
         message: format!(

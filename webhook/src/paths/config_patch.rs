@@ -88,11 +88,9 @@ async fn content(
 fn warn_of_adopted(released: Option<&TalosConfigPatch>) -> Admitted {
     let warning = "spec.adopt is set, so machines that no longer have this patch keep the values that it adopted";
     let mut admitted = Admitted::default();
-    admitted.warnings.extend(
-        released
-            .filter(|patch| patch.spec.adopt)
-            .map(|_| warning.to_owned()),
-    );
+    if released.is_some_and(|patch| patch.spec.adopt) {
+        admitted.warnings.push(warning.to_owned());
+    }
     admitted
 }
 

@@ -53,17 +53,14 @@ async fn deletion(
     machine: &TalosMachine,
 ) -> Result<Admitted, Refusal> {
     let (namespace, name) = (&request.namespace, request.name());
-    let reads = async {
-        tokio::join!(
-            judge.is_terminating(namespace),
-            judge
-                .reader
-                .get::<TalosCluster>(namespace, &machine.spec.cluster_ref.name)
-        )
-    };
-    let (terminating, cluster) = reads.await;
-    let (terminating, cluster) = (terminating?, cluster?);
-    if terminating {
+    let (reader, cluster_name) = (&judge.reader, &machine.spec.cluster_ref.name);
+    let (found, cluster) = tokio::join!(
+        reader.get_cluster::<Namespace>(namespace),
+        reader.get::<TalosCluster>(namespace, cluster_name)
+    );
+    let (found, cluster) = (found?, cluster?);
+    // No deletion is blocked in a namespace that is being deleted.
+    if found.is_some_and(|namespace| namespace.metadata.deletion_timestamp.is_some()) {
         return Ok(Admitted::exempt("terminating-namespace"));
     }
     let cluster = match (belonging(machine, cluster.as_ref()), cluster) {
@@ -85,9 +82,7 @@ async fn deletion(
             machine.has_finalizer(),
         ))?;
     }
-    let cluster_name = &machine.spec.cluster_ref.name;
     // The last-worker rule also needs the control planes, which may accept workloads.
-    let reader = &judge.reader;
     let machines = if machine.is_control_plane() {
         reader
             .machines_with_role(namespace, cluster_name, machine.spec.role)
@@ -138,31 +133,15 @@ async fn deletion(
     Ok(admitted)
 }
 
-impl Judge {
-    /// Whether `namespace` is being deleted, in which case no deletion in it is blocked.
-    ///
-    /// Errors: the Namespace could not be read.
-    async fn is_terminating(&self, namespace: &str) -> Result<bool, Refusal> {
-        let namespace = self.reader.get_cluster::<Namespace>(namespace).await?;
-        Ok(namespace.is_some_and(|n| n.metadata.deletion_timestamp.is_some()))
-    }
-}
-
 fn will_wait(name: &str, why: &str) -> String {
     format!("the removal of {name} is queued and cannot start yet: {why}")
 }
 
 /// The target's health according to the agent's last report, which is enough for a warning.
 fn is_unhealthy_long(cluster: &TalosCluster, name: &str) -> bool {
-    cluster
-        .status
-        .as_ref()
-        .and_then(|s| s.etcd.as_ref())
-        .is_some_and(|etcd| {
-            etcd.members
-                .iter()
-                .any(|m| m.machine.as_deref() == Some(name) && has_failed(m, ichor_clock::now()))
-        })
+    let etcd = cluster.status.as_ref().and_then(|s| s.etcd.as_ref());
+    let mut members = etcd.into_iter().flat_map(|etcd| &etcd.members);
+    members.any(|m| m.machine.as_deref() == Some(name) && has_failed(m, ichor_clock::now()))
 }
 
 /// A worker's removal waits for a transition to end. A control plane's removal may complete it.
@@ -201,10 +180,13 @@ async fn lock_warning(
         .ok()??;
     let spec = lease.spec?;
     let holder = spec.holder_identity.filter(|holder| !holder.is_empty())?;
-    let (holder, held_for) = operation_of(&holder);
-    if held_for.is_some() && held_for == machine.metadata.uid.as_deref() {
-        return None;
-    }
+    let holder = match ichor_text::holder::identity(&holder) {
+        Some(([.., uid], _)) if machine.metadata.uid.as_deref() == Some(uid) => return None,
+        Some(([purpose, kind, name, _], _)) => {
+            format!("while {}", ichor_text::lock_holder(purpose, kind, name))
+        }
+        None => format!("by {holder}"),
+    };
     let since = spec
         .acquire_time
         .map(|time| format!(" since {}", time.0.strftime("%H:%M:%S UTC")))
@@ -213,18 +195,6 @@ async fn lock_warning(
         name,
         &format!("the lock of TalosCluster {cluster} has been held{since} {holder}"),
     ))
-}
-
-/// Describes a holder identity, `<purpose>/<kind>/<name>/<uid>@<instance>`, for users, and returns
-/// the UID of its object. An identity in any other format is returned unchanged.
-fn operation_of(holder: &str) -> (String, Option<&str>) {
-    match ichor_text::holder::identity(holder) {
-        Some(([purpose, kind, name, uid], _)) => (
-            format!("while {}", ichor_text::lock_holder(purpose, kind, name)),
-            Some(uid),
-        ),
-        None => (format!("by {holder}"), None),
-    }
 }
 
 /// Validates a CREATE (`old` is `None`) or an UPDATE.

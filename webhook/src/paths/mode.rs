@@ -3,6 +3,7 @@
 use ichor_api::cluster::Reboots;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{JOINING, PatchReason, READY};
+use ichor_api::reason::Reason;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_rules::deletion::list;
@@ -93,7 +94,7 @@ pub(super) async fn cluster(
     if !request.exempt {
         let change =
             "leaving Observe mode starts all pending upgrades, patches and joins, so doing that";
-        admitted.crossing = Some(judge.require_override(request, MODE_GATE, change).await?);
+        admitted = judge.require_override(request, MODE_GATE, change).await?;
     }
     if let Some(cause) = mode::unknown_effect(old) {
         let warning = format!(
@@ -140,6 +141,13 @@ async fn interrupted(judge: &Judge, request: &Request) -> Option<String> {
     })
 }
 
+/// The reason of the patch's `Ready` condition, if the agent has seen the latest spec.
+fn current_reason(patch: &TalosConfigPatch) -> Option<Reason> {
+    let status = patch.status.as_ref()?;
+    let ready = find_condition(&status.conditions, READY)?;
+    (status.observed_generation == patch.metadata.generation).then_some(ready.reason)
+}
+
 /// One warning for each kind of work that `Manage` mode starts, and one for the blocked patches.
 fn pending(
     cluster: &TalosCluster,
@@ -151,22 +159,14 @@ fn pending(
         .iter()
         .map(|hop| format!("{} {}", hop.component, hop.to));
     let is_pending = |patch: &&TalosConfigPatch| {
-        let status = patch.status.as_ref();
-        let ready = status.and_then(|status| find_condition(&status.conditions, READY));
-        ready.is_none_or(|ready| {
-            status.and_then(|status| status.observed_generation) != patch.metadata.generation
-                || matches!(
-                    PatchReason::of(ready.reason),
-                    Some(PatchReason::Pending | PatchReason::RebootPending)
-                )
-        })
+        use PatchReason::{Pending, RebootPending};
+        current_reason(patch)
+            .is_none_or(|reason| matches!(PatchReason::of(reason), Some(Pending | RebootPending)))
     };
     let is_blocked = |patch: &&TalosConfigPatch| {
         use PatchReason::{Conflict, NotActedOn, Refused, Unusable};
-        let status = patch.status.as_ref();
-        let ready = status.and_then(|status| find_condition(&status.conditions, READY));
-        let reason = ready.and_then(|ready| PatchReason::of(ready.reason));
-        !is_pending(patch) && matches!(reason, Some(Conflict | NotActedOn | Refused | Unusable))
+        let reason = current_reason(patch).and_then(PatchReason::of);
+        matches!(reason, Some(Conflict | NotActedOn | Refused | Unusable))
     };
     let patches = patches
         .iter()

@@ -20,10 +20,7 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
         return Ok(Admitted::default());
     }
     let namespace: serde_json::Value = request.stored()?;
-    let guarded = namespace
-        .pointer("/metadata/labels")
-        .and_then(|labels| labels.get(names::GUARD_LABEL))
-        .is_some_and(|value| value == "true");
+    let guarded = namespace["metadata"]["labels"][names::GUARD_LABEL] == "true";
     if !guarded || objects::is_being_deleted(&namespace) {
         return Ok(Admitted::default());
     }

@@ -121,13 +121,10 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
     if gate == RESET_GATE && uid.is_none() {
         return Err(Refusal::rule(MACHINE_UID, RESET_REFUSAL));
     }
-    Ok(Admitted {
-        crossing: Some(OverrideUse {
-            machine_uid: machine.and_then(|machine| machine.metadata.uid),
-            ..OverrideUse::of(gate)
-        }),
-        ..Admitted::default()
-    })
+    Ok(Admitted::overriding(Some(OverrideUse {
+        machine_uid: machine.and_then(|machine| machine.metadata.uid),
+        ..OverrideUse::of(gate)
+    })))
 }
 
 /// Like a removal, resetting a control plane removes an etcd voter. This rule cannot be waived.

@@ -39,10 +39,7 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
     if !write.kind.is_tracked()
         || (is_holder && overridden.is_some() && policy::only_resumes(request))
     {
-        return Ok(Admitted {
-            crossing: overridden,
-            ..Admitted::default()
-        });
+        return Ok(Admitted::overriding(overridden));
     }
     let began = Instant::now();
     let claimed = write.new.filter(|_| is_holder && write.changes_marks());
@@ -69,9 +66,7 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
 
 fn cannot_tell(request: &Request, object: &Value, why: &CannotTell) -> Refusal {
     let object = object_of(request, object);
-    Refusal::CannotTell {
-        cause: format!("the GitOps owner of {object} is unknown: {why}"),
-    }
+    Refusal::CannotTell(format!("the GitOps owner of {object} is unknown: {why}"))
 }
 
 /// Denies an object whose tracking metadata claims a GitOps owner, because that determines who
@@ -156,10 +151,7 @@ async fn create(
         let decision = tokio::time::timeout(judge.limits.told_within, &mut asked).await;
         crossing = override_of_tracked(decision.ok().map(joined).as_ref(), asked);
     }
-    Ok(Admitted {
-        crossing,
-        ..Admitted::default()
-    })
+    Ok(Admitted::overriding(crossing))
 }
 
 /// The override of GitOps ownership, if there is or may be one. Without a `decision`, `asked`
@@ -173,10 +165,7 @@ fn override_of_tracked(
         Some(TrackingDecision::CannotTell(why)) => Told::CannotTell(why.clone()),
         None => Told::Later(asked),
     };
-    Some(OverrideUse {
-        told,
-        ..OverrideUse::of(TRACKED)
-    })
+    Some(OverrideUse::of_tracked(told))
 }
 
 /// Admits the write of a user with the verb `override`, whoever manages the object.
@@ -194,20 +183,23 @@ async fn held(
     }
     if record::manager(request).is_some() {
         // Nobody reads the warnings of a sync, so do not wait for them.
-        return Admitted {
-            crossing: overridden.or_else(|| override_of_tracked(None, asked)),
-            ..Admitted::default()
-        };
+        return Admitted::overriding(overridden.or_else(|| override_of_tracked(None, asked)));
     }
     let deadline = began + judge.limits.told_within;
-    let told = judge.told(request, write.old, &mut asked, deadline).await;
+    let Ok(decision) = tokio::time::timeout_at(deadline, &mut asked).await else {
+        return Admitted::overriding(overridden.or_else(|| override_of_tracked(None, asked)));
+    };
+    let decision = joined(decision);
+    let warnings = judge
+        .warnings(request, write.old, &decision, deadline)
+        .await;
     Admitted {
-        crossing: overridden.or_else(|| override_of_tracked(told.decision.as_ref(), asked)),
-        warnings: told.warnings,
-        manager: told.decision.as_ref().and_then(manager),
-        notice: match &told.decision {
-            Some(TrackingDecision::Known(nobody)) => nobody.dropped(),
-            _ => None,
+        crossing: overridden.or_else(|| override_of_tracked(Some(&decision), asked)),
+        warnings,
+        manager: manager(&decision),
+        notice: match &decision {
+            TrackingDecision::Known(nobody) => nobody.dropped(),
+            TrackingDecision::CannotTell(_) => None,
         },
         ..Admitted::default()
     }
@@ -233,12 +225,12 @@ struct Write<'r> {
 impl<'r> Write<'r> {
     /// Errors: the request lacks the old or the new object, which the API server always sends.
     fn of(request: &'r Request) -> Result<Self, Refusal> {
-        let missing = |which: &str| Refusal::Unreadable {
-            message: format!(
+        let missing = |which: &str| {
+            Refusal::Unreadable(format!(
                 "cannot validate {} {}: request.{which} is missing",
                 request.resource.resource,
                 request.name()
-            ),
+            ))
         };
         let kind = Kind::of_resource(&request.resource.resource).ok_or_else(|| missing("kind"))?;
         let old = request

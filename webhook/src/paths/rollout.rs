@@ -34,11 +34,8 @@ pub(super) async fn judge(
     let was_allowed = old.is_some_and(|old| old.rollout().allow_downtime);
     if new.rollout().allow_downtime && !was_allowed && !request.exempt {
         let change = "spec.rollout.allowDowntime lets the agent reboot the only control plane or the last worker, so enabling it";
-        admitted.crossing = Some(
-            judge
-                .require_override(request, NEEDS_OVERRIDE, change)
-                .await?,
-        );
+        let allowed = judge.require_override(request, NEEDS_OVERRIDE, change);
+        admitted = admitted.and(allowed.await?);
     }
     Ok(admitted)
 }
@@ -56,15 +53,11 @@ async fn require_list(
     let found = tokio::time::timeout(judge.limits.lookup / 2, lookup).await;
     let found = found.ok().and_then(Result::ok).flatten();
     // An unknown kind may be installed later, with any resource name and scope.
+    let plural = found.as_ref().map_or("*", |c| &c.resource.plural);
     let attributes = ResourceAttributes {
         verb: Some("list".to_owned()),
         group: Some(check.group_version().0.to_owned()),
-        resource: Some(
-            found
-                .as_ref()
-                .map_or("*", |c| &c.resource.plural)
-                .to_owned(),
-        ),
+        resource: Some(plural.to_owned()),
         namespace: found.as_ref().and_then(|c| c.namespace.clone()),
         ..ResourceAttributes::default()
     };

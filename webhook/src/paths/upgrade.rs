@@ -22,11 +22,9 @@ pub(super) async fn cluster(
     if new.installers() != old.map_or(&[][..], TalosCluster::installers) && !request.exempt {
         let change =
             "an installer image runs as root on the machines, so changing spec.upgrades.installers";
-        admitted.crossing = Some(
-            judge
-                .require_override(request, UPGRADE_GATE, change)
-                .await?,
-        );
+        admitted = judge
+            .require_override(request, UPGRADE_GATE, change)
+            .await?;
     }
     // Only a warning: a refusal would fail the sync of the whole commit, which may contain the fix.
     if old.is_some_and(|old| {

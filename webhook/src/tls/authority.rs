@@ -14,8 +14,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::tls::TlsError;
 use crate::tls::served::validity;
+use crate::tls::{TlsError, unusable};
 
 /// How far certificates are backdated, because the API server's clock may be behind.
 const BACKDATED: Duration = Duration::from_hours(24);
@@ -42,13 +42,6 @@ impl Default for Lifetimes {
             leaf: Duration::from_hours(14 * 24),
             overlap: Duration::from_mins(10),
         }
-    }
-}
-
-fn unusable(what: &str, why: impl std::fmt::Display) -> TlsError {
-    TlsError::Unusable {
-        what: what.to_owned(),
-        why: why.to_string(),
     }
 }
 

@@ -15,7 +15,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use crate::config::SECRET;
 use crate::tls::authority::{Authority, Lifetimes};
 use crate::tls::served::{Certificates, Served};
-use crate::tls::{TlsError, ask, publisher_logs};
+use crate::tls::{TlsError, ask, publisher_logs, unusable};
 
 /// Returns the current time. Tests substitute their own clock.
 pub type Now = Arc<dyn Fn() -> Timestamp + Send + Sync>;
@@ -25,7 +25,8 @@ pub struct OwnAuthority {
     secrets: Api<Secret>,
     namespace: String,
     server_name: String,
-    now: Now,
+    /// The clock.
+    pub now: Now,
     /// The certificate of the CA that signed the current leaf.
     signed_by: Option<String>,
 }
@@ -42,21 +43,12 @@ impl OwnAuthority {
         }
     }
 
-    /// Uses `now` as the clock.
-    #[must_use]
-    pub fn with_time(mut self, now: Now) -> Self {
-        self.now = now;
-        self
-    }
-
     /// Signs a new leaf if the CA has changed or half of the leaf's lifetime has passed.
     pub async fn pass(&mut self, certificates: &Certificates) -> Result<(), TlsError> {
         let now = (self.now)();
         let what = || format!("read Secret {}/{SECRET}", self.namespace);
         let secret = ask(what, self.secrets.get_opt(SECRET)).await?;
-        let secret = secret.ok_or_else(|| TlsError::NoAuthority {
-            namespace: self.namespace.clone(),
-        })?;
+        let secret = secret.ok_or_else(|| TlsError::NoAuthority(self.namespace.clone()))?;
         let authority = Authority::read(&secret, now)?;
         let fresh = certificates.current().is_some_and(|served| {
             let life = served.not_after.duration_since(served.not_before);
@@ -82,7 +74,8 @@ impl OwnAuthority {
             &self.server_name,
             now,
         )?;
-        verify(&served, authority.certificate(), &self.server_name, now)?;
+        verify(&served, authority.certificate(), &self.server_name, now)
+            .map_err(|why| unusable(what, why))?;
         certificates.swap(served);
         self.signed_by = Some(authority.certificate().to_owned());
         Ok(())
@@ -95,25 +88,18 @@ fn verify(
     authority: &str,
     server_name: &str,
     now: Timestamp,
-) -> Result<(), TlsError> {
-    let failed = |why: String| TlsError::Unusable {
-        what: "a new serving certificate".into(),
-        why,
-    };
+) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let mut roots = rustls::RootCertStore::empty();
-    let certificate =
-        CertificateDer::from_pem_slice(authority.as_bytes()).map_err(|e| failed(e.to_string()))?;
-    roots.add(certificate).map_err(|e| failed(e.to_string()))?;
+    roots.add(CertificateDer::from_pem_slice(authority.as_bytes())?)?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier =
         rustls::client::WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
-            .build()
-            .map_err(|e| failed(e.to_string()))?;
-    let name = ServerName::try_from(server_name).map_err(|e| failed(e.to_string()))?;
+            .build()?;
+    let name = ServerName::try_from(server_name)?;
     let seconds = u64::try_from(now.as_second()).unwrap_or_default();
     let at = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
     verifier
         .verify_server_cert(served.leaf(), &[], &name, &[], at)
         .map(|_| ())
-        .map_err(|e| failed(format!("verification against the CA failed: {e}")))
+        .map_err(|e| format!("verification against the CA failed: {e}").into())
 }

@@ -27,7 +27,7 @@ use crate::config::{CONFIGURATION, SECRET, SERVICE};
 use crate::tls::authority::{Authority, Lifetimes};
 use crate::tls::own::Now;
 use crate::tls::served::validity;
-use crate::tls::{TlsError, ask, ends};
+use crate::tls::{TlsError, ask, ends, unusable};
 
 /// Prefix of the annotations that make cert-manager inject the CA bundle.
 const INJECTED: &str = "cert-manager.io/inject-";
@@ -44,7 +44,8 @@ pub struct Publisher {
     configurations: Api<ValidatingWebhookConfiguration>,
     namespace: String,
     lifetimes: Lifetimes,
-    now: Now,
+    /// The clock.
+    pub now: Now,
     /// The successor CA, and when it was published. After a restart, a new one is generated.
     next: Option<(Authority, Instant)>,
 }
@@ -60,13 +61,6 @@ impl Publisher {
             now: Arc::new(Timestamp::now),
             next: None,
         }
-    }
-
-    /// Uses `now` as the clock.
-    #[must_use]
-    pub fn with_time(mut self, now: Now) -> Self {
-        self.now = now;
-        self
     }
 
     /// Reconciles until `shutdown`, and calls `report` with the result of each pass.
@@ -193,12 +187,8 @@ impl Publisher {
         if operations.is_empty() {
             return Ok(());
         }
-        let patch = serde_json::from_value(serde_json::Value::Array(operations)).map_err(|e| {
-            TlsError::Unusable {
-                what: "the CA bundle".into(),
-                why: e.to_string(),
-            }
-        })?;
+        let patch = serde_json::from_value(serde_json::Value::Array(operations))
+            .map_err(|e| unusable("the CA bundle", e))?;
         let what =
             || format!("write the CA bundle into ValidatingWebhookConfiguration {CONFIGURATION}");
         let (params, patch) = (PatchParams::default(), Patch::Json::<()>(patch));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwapOption;
 use jiff::Timestamp;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -45,10 +45,7 @@ impl Served {
         server_name: &str,
         now: Timestamp,
     ) -> Result<Self, TlsError> {
-        let unusable = |why: String| TlsError::Unusable {
-            what: what.to_owned(),
-            why,
-        };
+        let unusable = |why: String| super::unusable(what, why);
         let chain = CertificateDer::pem_slice_iter(chain_pem)
             .collect::<Result<Vec<_>, _>>()
             .map_err(|e| unusable(format!("the certificate chain is not valid PEM: {e}")))?;
@@ -108,7 +105,7 @@ impl Served {
 /// The serving certificate, and the result of its last refresh.
 pub struct Certificates {
     served: ArcSwapOption<Served>,
-    trouble: ArcSwap<Option<String>>,
+    trouble: ArcSwapOption<String>,
     metrics: Metrics,
 }
 
@@ -123,7 +120,7 @@ impl Certificates {
     pub fn new(metrics: Metrics) -> Self {
         Self {
             served: ArcSwapOption::empty(),
-            trouble: ArcSwap::from_pointee(None),
+            trouble: ArcSwapOption::empty(),
             metrics,
         }
     }
@@ -149,8 +146,8 @@ impl Certificates {
         if passed.is_err() {
             self.count("failed");
         }
-        self.trouble
-            .store(Arc::new(passed.as_ref().err().map(ToString::to_string)));
+        let trouble = passed.as_ref().err().map(ToString::to_string);
+        self.trouble.store(trouble.map(Arc::new));
     }
 
     fn count(&self, result: &'static str) {
@@ -169,15 +166,9 @@ impl ResolvesServerCert for Certificates {
 
 /// Reports whether the webhook can serve TLS.
 #[derive(Clone, Debug)]
-pub struct Readiness {
-    certificates: Arc<Certificates>,
-}
+pub struct Readiness(pub(crate) Arc<Certificates>);
 
 impl Readiness {
-    pub(crate) fn new(certificates: Arc<Certificates>) -> Self {
-        Self { certificates }
-    }
-
     /// Fails only if there is no certificate or it has expired. A failed renewal is no reason to
     /// stop serving a valid certificate.
     ///
@@ -188,21 +179,16 @@ impl Readiness {
 
     /// Like [`Readiness::check`], at the time `now`.
     pub fn check_at(&self, now: Timestamp) -> Result<(), String> {
-        let trouble = self.certificates.trouble.load();
-        let why = || {
-            trouble
-                .as_ref()
-                .as_ref()
-                .map_or_else(String::new, |why| format!(": {why}"))
+        let problem = match self.0.current() {
+            None => "the webhook has no certificate yet".to_owned(),
+            Some(served) if now >= served.not_after => {
+                format!("the webhook's certificate expired at {}", served.not_after)
+            }
+            Some(_) => return Ok(()),
         };
-        match self.certificates.current() {
-            None => Err(format!("the webhook has no certificate yet{}", why())),
-            Some(served) if now >= served.not_after => Err(format!(
-                "the webhook's certificate expired at {}{}",
-                served.not_after,
-                why()
-            )),
-            Some(_) => Ok(()),
+        match self.0.trouble.load_full() {
+            Some(why) => Err(format!("{problem}: {why}")),
+            None => Err(problem),
         }
     }
 }

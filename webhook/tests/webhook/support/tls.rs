@@ -149,8 +149,9 @@ impl Ca {
     }
 
     pub fn with(api: &FakeApi, clock: &Clock, lifetimes: Lifetimes) -> Self {
-        let publisher = Publisher::new(api.client(), "ichor-system", lifetimes);
-        Self(publisher.with_time(clock.tells()))
+        let mut publisher = Publisher::new(api.client(), "ichor-system", lifetimes);
+        publisher.now = clock.tells();
+        Self(publisher)
     }
 
     pub async fn pass(&mut self) -> Result<(), String> {
@@ -166,9 +167,10 @@ pub struct Replica {
 
 impl Replica {
     pub fn new(api: &FakeApi, clock: &Clock) -> Self {
-        let authority = OwnAuthority::new(api.client(), "ichor-system", config().server_name());
+        let mut authority = OwnAuthority::new(api.client(), "ichor-system", config().server_name());
+        authority.now = clock.tells();
         Self {
-            authority: authority.with_time(clock.tells()),
+            authority,
             certificates: Arc::new(Certificates::new(Metrics::default())),
         }
     }
