@@ -282,6 +282,11 @@ fn found<'a>(answer: &'a Answer, question: &Question) -> Result<&'a Value, Strin
     }
 }
 
+fn being_deleted(kind: &str) -> Outcome {
+    let cause = format!("the {kind} is being deleted, which may also delete its resources");
+    Outcome::CannotTell { cause }
+}
+
 fn held(hold: Hold) -> Outcome {
     Outcome::Held { hold }
 }
@@ -363,11 +368,7 @@ async fn parents(
 
 /// Whether the owner ignores the fields `paths` in comparisons, although its next sync overwrites them.
 pub fn overlooks(subject: &Subject, paths: Vec<String>, owner: &Owner, written: Timestamp) -> bool {
-    let change = Change::Fields {
-        paths,
-        in_git: InGit::Unknown,
-    };
-    matches!(owner, Owner::ArgoCd { application: Answer::Found(application), .. } if argocd::overlooks(subject, &change, application, written))
+    matches!(owner, Owner::ArgoCd { application: Answer::Found(application), .. } if argocd::overlooks(subject, &paths, application, written))
 }
 
 /// Whether the GitOps controller has run since `deleted`, and no longer expects the object.
@@ -395,11 +396,6 @@ fn annotation<'v>(object: &'v Value, key: &str) -> &'v str {
 
 fn time(object: &Value, pointer: &str) -> Option<Timestamp> {
     text(object, pointer).parse().ok()
-}
-
-/// `from + later`, or `None` on overflow.
-fn after(from: Timestamp, later: Duration) -> Option<Timestamp> {
-    from.checked_add(later).ok()
 }
 
 /// Whether there are `paths`, and each equals one of `pointers` or is below it.

@@ -118,12 +118,8 @@ impl Live {
             ..Subject::default()
         });
         let tracking = if object.is_null() {
-            TrackingDecision::Known(
-                record
-                    .owner
-                    .as_ref()
-                    .map_or(Tracking::NotTracked, referenced),
-            )
+            let last = record.owner.as_ref();
+            TrackingDecision::Known(last.map_or(Tracking::NotTracked, referenced))
         } else {
             track(reader, &subject, argocd_namespace).await
         };
@@ -191,18 +187,10 @@ impl Live {
         let current = |uid: &str, field: &FieldDigest| digest(uid, &field.path, &self.object);
         fields.retain(|field| current(&record.uid, field) != field.after);
         if fields.is_empty() {
-            let paths = record
-                .digests
-                .iter()
-                .map(|field| field.path.clone())
-                .collect();
-            return if self.is_settled(record)
-                && !overlooks(&self.subject, paths, &self.owner, record.time.0)
-            {
-                Kept
-            } else {
-                Pending
-            };
+            let paths = record.digests.iter().map(|f| f.path.clone()).collect();
+            let is_kept = self.is_settled(record)
+                && !overlooks(&self.subject, paths, &self.owner, record.time.0);
+            return if is_kept { Kept } else { Pending };
         }
         // Git still has the value from before the first of several overrides.
         let series = status.overrides[..=index]

@@ -1,4 +1,17 @@
-//! Compares Git repository URLs and removes credentials from them.
+//! Finds the sources of an Application, compares repository URLs and removes their credentials.
+
+use serde_json::Value;
+
+/// The sources in which an Argo CD Application is edited. As in Argo CD, a hydrator takes precedence
+/// over `sources`, and those over `source`. Argo CD itself writes the hydrated branch.
+pub fn argocd_sources(application: &Value) -> &[Value] {
+    let spec = &application["spec"];
+    match (&spec["sourceHydrator"]["drySource"], &spec["sources"]) {
+        (Value::Null, Value::Array(all)) if !all.is_empty() => all,
+        (Value::Null, _) => std::slice::from_ref(&spec["source"]),
+        (dry, _) => std::slice::from_ref(dry),
+    }
+}
 
 /// The normalized parts of a repository URL.
 #[derive(PartialEq, Eq)]
@@ -72,17 +85,12 @@ pub fn shown(url: &str) -> String {
 
 fn place(url: &str) -> Option<Place> {
     let url = url.trim().to_ascii_lowercase();
-    let (scheme, rest) = match url.split_once("://") {
-        Some((scheme, rest)) => (scheme.strip_prefix("git+").unwrap_or(scheme), rest),
-        None => ("ssh", url.as_str()),
+    let (scheme, (authority, path)) = match url.split_once("://") {
+        Some((scheme, rest)) => (scheme, rest.split_once('/')?),
+        // In the short SSH form, the first colon ends the host.
+        None => ("ssh", url.split_once(':')?),
     };
-    let has_scheme = url.contains("://");
-    // In the short SSH form, the first colon ends the host.
-    let (authority, path) = if has_scheme {
-        rest.split_once('/')?
-    } else {
-        rest.split_once(':')?
-    };
+    let scheme = scheme.strip_prefix("git+").unwrap_or(scheme);
     let host_and_port = authority
         .rsplit_once('@')
         .map_or(authority, |(_, host)| host);

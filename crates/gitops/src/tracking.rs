@@ -70,14 +70,11 @@ impl Subject {
         };
         let version = text("/apiVersion").ok_or(NotAnObject("apiVersion is missing"))?;
         let name = text("/metadata/name").ok_or(NotAnObject("metadata.name is missing"))?;
+        let kind = text("/kind").ok_or(NotAnObject("kind is missing"))?;
+        let (group, _) = version.split_once('/').unwrap_or_default();
         Ok(Self {
-            group: version
-                .split_once('/')
-                .map_or("", |(group, _)| group)
-                .to_owned(),
-            kind: text("/kind")
-                .ok_or(NotAnObject("kind is missing"))?
-                .to_owned(),
+            group: group.to_owned(),
+            kind: kind.to_owned(),
             namespace: text("/metadata/namespace").unwrap_or_default().to_owned(),
             name: name.to_owned(),
             labels: map("/metadata/labels").ok_or(NotAnObject("label values must be strings"))?,
@@ -88,11 +85,8 @@ impl Subject {
 
     /// Whether the object has Argo CD's tracking annotation or the labels of a Flux owner.
     pub fn is_marked(&self) -> bool {
-        let has_labels = |kind: FluxKind| {
-            self.label(&format!("{}/name", kind.label_prefix()))
-                .is_some()
-        };
-        self.annotation(TRACKING_ID).is_some() || FluxKind::ALL.into_iter().any(has_labels)
+        let labels = FluxKind::ALL.map(|kind| format!("{}/name", kind.label_prefix()));
+        self.annotation(TRACKING_ID).is_some() || labels.iter().any(|key| self.label(key).is_some())
     }
 
     fn label(&self, key: &str) -> Option<&str> {
@@ -125,7 +119,8 @@ pub enum ArgoCdMark {
 }
 
 /// An Application that manages an object.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, derive_more::Display)]
+#[display("Application {namespace}/{name}")]
 pub struct ArgoCdOwner {
     /// Namespace of the Application.
     pub namespace: String,
@@ -201,7 +196,8 @@ pub enum FluxMark {
 }
 
 /// A Kustomization, HelmRelease or ResourceSet that manages an object.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, derive_more::Display)]
+#[display("{} {namespace}/{name}", kind.as_str())]
 pub struct FluxOwner {
     /// Kind of the owner.
     pub kind: FluxKind,
@@ -238,12 +234,8 @@ impl Tracking {
         let Self::Dropped(owner) = self else {
             return None;
         };
-        let (kind, name) = (
-            owner.kind.as_str(),
-            format!("{}/{}", owner.namespace, owner.name),
-        );
         Some(format!(
-            "Flux no longer manages this object: its labels refer to {kind} {name}, but it is not in that inventory, \
+            "Flux no longer manages this object: its labels refer to {owner}, but it is not in that inventory, \
              which can happen after a rejected prune. Restore the manifest in Git, or remove the label {}/name",
             owner.kind.label_prefix()
         ))
@@ -255,29 +247,14 @@ impl std::fmt::Display for Tracking {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::NotTracked | Self::Dropped(_) => f.write_str("no GitOps controller"),
-            Self::ArgoCd(owner) => {
-                write!(
-                    f,
-                    "Argo CD (Application {}/{}{})",
-                    owner.namespace,
-                    owner.name,
-                    match owner.mark {
-                        ArgoCdMark::Elsewhere => " of another Argo CD installation",
-                        _ => "",
-                    }
-                )
+            Self::ArgoCd(owner) if owner.mark == ArgoCdMark::Elsewhere => {
+                write!(f, "Argo CD ({owner} of another Argo CD installation)")
             }
-            Self::Flux(owner) => write!(
-                f,
-                "Flux ({} {}/{}{})",
-                owner.kind.as_str(),
-                owner.namespace,
-                owner.name,
-                match owner.mark {
-                    FluxMark::Elsewhere => ", which is not in this cluster",
-                    _ => "",
-                }
-            ),
+            Self::ArgoCd(owner) => write!(f, "Argo CD ({owner})"),
+            Self::Flux(owner) if owner.mark == FluxMark::Elsewhere => {
+                write!(f, "Flux ({owner}, which is not in this cluster)")
+            }
+            Self::Flux(owner) => write!(f, "Flux ({owner})"),
         }
     }
 }
@@ -336,6 +313,13 @@ enum Finding {
     Nobody,
     Unknown(CannotTell),
     Ask(Question),
+}
+
+impl Finding {
+    fn unknown(question: &Question, cause: impl Into<String>) -> Self {
+        let (read, cause) = (question.to_string(), cause.into());
+        Self::Unknown(CannotTell { read, cause })
+    }
 }
 
 /// Decides ownership from the object's metadata and `answers`, or returns the reads still needed.

@@ -6,10 +6,10 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::{
-    Caveat, Change, Followed, Hold, InGit, Outcome, StaysUntil, after, annotation, covers, held,
-    is_unset_or, items, stays, strings, text, time,
+    Caveat, Change, Followed, Hold, InGit, Outcome, StaysUntil, annotation, being_deleted, covers,
+    held, is_unset_or, items, stays, strings, text, time,
 };
-use crate::repository::shown;
+use crate::repository::{argocd_sources, shown};
 use crate::tracking::{Answer, Subject};
 
 /// Maximum delay between two self-heal attempts for the same revision.
@@ -27,46 +27,36 @@ pub(super) fn outcome(
         return held(Hold::SkipReconcile);
     }
     if application.pointer("/metadata/deletionTimestamp").is_some() {
-        return Outcome::CannotTell {
-            cause: "the Application is being deleted, which may also delete its resources"
-                .to_owned(),
-        };
+        return being_deleted("Application");
     }
-    let absent_from_git = matches!(
-        change,
-        Change::Fields {
-            in_git: InGit::No,
-            ..
-        }
-    );
+    let (paths, absent_from_git) = match change {
+        Change::Fields { paths, in_git } => (Some(paths), *in_git == InGit::No),
+        Change::Deletion => (None, false),
+    };
     // Replacing an object removes the fields that are not in Git.
     if absent_from_git && !replaces(subject, application) {
         return stays(StaysUntil::GitSetsIt);
     }
-    let covered = ignored(subject, change, application, caveats);
+    // A deletion is never ignored.
+    let covered = paths.is_some_and(|paths| ignored(subject, paths, application, caveats));
     // Neither case makes the Application out of sync, but any other sync overwrites both.
     let ignored = covered || absent_from_git;
     if covered && has_sync_option(application, "RespectIgnoreDifferences=true") {
         return stays(StaysUntil::NoLongerIgnored);
     }
-    let automated = application
-        .pointer("/spec/syncPolicy/automated")
-        .filter(|automated| !automated.is_null());
-    let off = match automated {
-        None => Some(stays(StaysUntil::ManualSync)),
-        Some(automated) if automated["enabled"] == false => Some(held(Hold::AutomationOff)),
-        Some(_) => None,
-    };
+    let automated = &application["spec"]["syncPolicy"]["automated"];
     let running = running(application);
-    if let Some(outcome) = off {
+    if automated.is_null() || automated["enabled"] == false {
         return if running {
             caveats.clear();
             Outcome::CannotTell {
                 cause: "the Application is syncing now and may not have applied this object yet"
                     .to_owned(),
             }
+        } else if automated.is_null() {
+            stays(StaysUntil::ManualSync)
         } else {
-            outcome
+            held(Hold::AutomationOff)
         };
     }
     if let Answer::Found(project) = project
@@ -77,7 +67,7 @@ pub(super) fn outcome(
     if running {
         caveats.push(Caveat::SyncRunning);
     }
-    let self_heal = automated.is_some_and(|automated| automated["selfHeal"] == true);
+    let self_heal = automated["selfHeal"] == true;
     match attempt(application) {
         // An Application that is out of sync at a new revision is fully synced, even with selfHeal
         // off. An ignored difference does not make it out of sync.
@@ -102,11 +92,11 @@ pub(super) fn agrees(subject: &Subject, application: &Value, written: Timestamp)
 
 pub(super) fn overlooks(
     subject: &Subject,
-    change: &Change,
+    paths: &[String],
     application: &Value,
     written: Timestamp,
 ) -> bool {
-    ignored(subject, change, application, &mut Vec::new())
+    ignored(subject, paths, application, &mut Vec::new())
         && !has_sync_option(application, "RespectIgnoreDifferences=true")
         && (running(application)
             || time(application, "/status/operationState/startedAt").is_none_or(|at| at <= written))
@@ -150,22 +140,18 @@ enum Attempt {
 }
 
 fn attempt(application: &Value) -> Attempt {
-    let Some(state) = application
-        .pointer("/status/operationState")
-        .filter(|state| !state.is_null())
-    else {
+    let state = &application["status"]["operationState"];
+    if state.is_null() {
         return Attempt::None;
-    };
+    }
     let phase = || match text(state, "/phase") {
         "Failed" | "Error" => Attempt::Failed,
         _ => Attempt::Succeeded,
     };
-    let Some(result) = state.get("syncResult").filter(|r| !r.is_null()) else {
-        return phase();
-    };
+    let result = &state["syncResult"];
     // With this annotation, a commit that touches none of the paths counts as the same revision.
     // The status does not show which paths a commit touched.
-    if !generate_paths(application).is_empty() {
+    if result.is_null() || !generate_paths(application).is_empty() {
         return phase();
     }
     let revisions = |of: &Value| {
@@ -176,10 +162,7 @@ fn attempt(application: &Value) -> Attempt {
             many
         }
     };
-    let wanted = application
-        .pointer("/status/sync")
-        .map(revisions)
-        .unwrap_or_default();
+    let wanted = revisions(&application["status"]["sync"]);
     if wanted.iter().all(String::is_empty) || wanted == revisions(result) {
         phase()
     } else {
@@ -196,7 +179,8 @@ fn back_off(application: &Value) -> Option<Timestamp> {
         .filter(|n| *n > 0)?;
     let finished = time(application, "/status/operationState/finishedAt")?;
     let seconds = 2_u64.saturating_mul(3_u64.saturating_pow(attempts - 1));
-    after(finished, Duration::from_secs(seconds).min(BACK_OFF_CAP))
+    let delay = Duration::from_secs(seconds).min(BACK_OFF_CAP);
+    finished.checked_add(delay).ok()
 }
 
 fn generate_paths(application: &Value) -> &str {
@@ -211,8 +195,7 @@ fn at_next_commit(application: &Value) -> Outcome {
     }
 }
 
-/// The sources in which a commit triggers a sync. `sources` takes precedence over `source`. A
-/// hydrated Application follows its dry source.
+/// The sources in which a commit triggers a sync.
 fn followed(application: &Value) -> Vec<Followed> {
     let one = |source: &Value| {
         let repository = text(source, "/repoURL");
@@ -224,18 +207,7 @@ fn followed(application: &Value) -> Vec<Followed> {
             },
         })
     };
-    let many: Vec<Followed> = items(application, "/spec/sources")
-        .filter_map(one)
-        .collect();
-    if !many.is_empty() {
-        return many;
-    }
-    application
-        .pointer("/spec/sourceHydrator/drySource")
-        .or_else(|| application.pointer("/spec/source"))
-        .and_then(one)
-        .into_iter()
-        .collect()
+    argocd_sources(application).iter().filter_map(one).collect()
 }
 
 fn has_sync_option(application: &Value, wanted: &str) -> bool {
@@ -250,16 +222,13 @@ fn replaces(subject: &Subject, application: &Value) -> bool {
             .is_some_and(|options| options.split(',').any(|o| o.trim() == "Replace=true"))
 }
 
-/// Whether `spec.ignoreDifferences` covers every changed field. A deletion is never ignored.
+/// Whether `spec.ignoreDifferences` covers every changed field.
 fn ignored(
     subject: &Subject,
-    change: &Change,
+    paths: &[String],
     application: &Value,
     caveats: &mut Vec<Caveat>,
 ) -> bool {
-    let Change::Fields { paths, .. } = change else {
-        return false;
-    };
     let mut uncertain = None;
     let mut pointers = Vec::new();
     for entry in items(application, "/spec/ignoreDifferences") {
@@ -292,17 +261,12 @@ fn ignored(
 
 /// Converts a jq path that has only field names, such as `.spec.approved`, to a JSON pointer.
 fn plain_jq(expression: &str) -> Option<String> {
-    let names = expression.trim().strip_prefix('.')?.split('.');
-    let mut pointer = String::new();
-    for name in names {
-        let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
-        if name.is_empty() || !name.chars().all(word) {
-            return None;
-        }
-        pointer.push('/');
-        pointer.push_str(name);
-    }
-    Some(pointer)
+    let path = expression.trim().strip_prefix('.')?;
+    let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    let is_name = |name: &str| !name.is_empty() && name.chars().all(word);
+    path.split('.')
+        .all(is_name)
+        .then(|| format!("/{}", path.replace('.', "/")))
 }
 
 /// Matches a glob in which `*` is any text and `?` is one character.

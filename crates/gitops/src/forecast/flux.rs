@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use jiff::Timestamp;
 use serde_json::Value;
 
 use super::{
-    Caveat, Change, Hold, InGit, Outcome, StaysUntil, after, annotation, covers, go_duration, held,
-    is_unset_or, items, stays, strings, text, time,
+    Caveat, Change, Hold, InGit, Outcome, StaysUntil, annotation, being_deleted, covers,
+    go_duration, held, is_unset_or, items, stays, strings, text, time,
 };
 use crate::tracking::{FluxKind, Subject};
 
@@ -27,12 +28,7 @@ pub(super) fn outcome(
     caveats: &mut Vec<Caveat>,
 ) -> Outcome {
     if owner.pointer("/metadata/deletionTimestamp").is_some() {
-        return Outcome::CannotTell {
-            cause: format!(
-                "the {} is being deleted, which may also delete its resources",
-                kind.as_str()
-            ),
-        };
+        return being_deleted(kind.as_str());
     }
     if is_suspended(kind, owner) {
         return held(Hold::Suspended);
@@ -185,28 +181,22 @@ fn at_next_interval(
     };
     let ready = items(owner, "/status/conditions").find(|c| c["type"] == "Ready");
     let failing = ready.filter(|c| c["status"] == "False");
+    let mut within = regular;
     if let Some(condition) = failing {
         let reason = match text(condition, "/reason") {
             "" => "no reason reported",
             reason => reason,
         };
         caveats.push(Caveat::NotReady(reason.to_owned()));
+        within = interval("/spec/retryInterval").unwrap_or(regular);
     }
-    let within = match failing {
-        Some(_) => interval("/spec/retryInterval").unwrap_or(regular),
-        None => regular,
-    };
-    let at = last_round(owner)
-        .and_then(|last| after(last, within))
-        .map(|at| at.max(now));
-    Outcome::AtNextInterval { within, at }
-}
-
-/// When the last reconciliation ended, if this Flux version records it in the status.
-fn last_round(owner: &Value) -> Option<Timestamp> {
-    items(owner, "/status/history")
+    // Only some Flux versions record when a reconciliation ended.
+    let at = items(owner, "/status/history")
         .filter_map(|entry| time(entry, "/lastReconciled"))
         .max()
+        .and_then(|last| last.checked_add(within).ok())
+        .map(|at| at.max(now));
+    Outcome::AtNextInterval { within, at }
 }
 
 /// Whether a reconciliation has succeeded since `written` and so corrected any drift. For a
@@ -235,13 +225,9 @@ pub(super) fn spoken(duration: Duration) -> String {
         (seconds % 3600 / 60, 'm'),
         (seconds % 60, 's'),
     ];
-    let mut text = String::new();
-    for (number, unit) in parts {
-        // A zero duration is `0s`.
-        if number > 0 || (unit == 's' && text.is_empty()) {
-            text.push_str(&number.to_string());
-            text.push(unit);
-        }
+    let parts = parts.iter().filter(|(number, _)| *number > 0);
+    match seconds {
+        0 => "0s".to_owned(),
+        _ => parts.map(|(n, unit)| format!("{n}{unit}")).join(""),
     }
-    text
 }

@@ -5,6 +5,7 @@
 
 use ichor_text::printable;
 use ichor_text::shell::Command;
+use itertools::Itertools as _;
 
 use super::flux::spoken;
 use super::pause::{Switch, generator, switches};
@@ -17,7 +18,7 @@ pub(super) fn summary(
     expected: &Outcome,
     caveats: &[Caveat],
 ) -> (String, Vec<Switch>) {
-    let (controller, kind, namespace, name) = match owner {
+    let (manager, kind) = match owner {
         Owner::Nobody => {
             let text = "Neither Argo CD nor Flux manages this object, so no sync will revert a direct change.";
             return (text.to_owned(), Vec::new());
@@ -26,10 +27,9 @@ pub(super) fn summary(
             let text = "Cannot tell whether Argo CD or Flux will revert the change";
             return (format!("{text}: {}.", printable(cause)), Vec::new());
         }
-        Owner::ArgoCd { owner, .. } => ("Argo CD", "Application", &owner.namespace, &owner.name),
-        Owner::Flux { owner, .. } => ("Flux", owner.kind.as_str(), &owner.namespace, &owner.name),
+        Owner::ArgoCd { owner, .. } => (format!("Argo CD ({owner})"), "Application"),
+        Owner::Flux { owner, .. } => (format!("Flux ({owner})"), owner.kind.as_str()),
     };
-    let manager = format!("{controller} ({kind} {namespace}/{name})");
     let mut lines = vec![outcome(&manager, change, expected)];
     lines.extend(caveats.iter().map(|caveat| format!("Note: {caveat}.")));
     let has_commands = match expected {
@@ -43,31 +43,25 @@ pub(super) fn summary(
     } else {
         Vec::new()
     };
-    let running: Vec<_> = switches.iter().filter(|switch| !switch.is_paused).collect();
-    if !running.is_empty() {
-        let parents = running
-            .iter()
-            .filter(|switch| switch.is_parent)
-            .map(|switch| switch.object.clone());
-        lines.extend(
-            parents
-                .chain(generator(owner))
-                .map(|parent| format!("Note: {parent} manages the {kind} and may undo its pause.")),
-        );
+    let running = || switches.iter().filter(|switch| !switch.is_paused);
+    if running().next().is_some() {
+        let parents = running().filter(|switch| switch.is_parent);
+        for parent in parents.map(|s| s.object.clone()).chain(generator(owner)) {
+            lines.push(format!(
+                "Note: {parent} manages the {kind} and may undo its pause."
+            ));
+        }
     }
-    let lines: Vec<_> = lines.iter().map(|line| printable(line)).collect();
-    (lines.join("\n"), switches)
+    let text = lines.iter().map(|line| printable(line)).join("\n");
+    (text, switches)
 }
 
 impl Forecast {
     /// The warning for the user, and how to pause the sync. Each indented line is a command.
     pub fn notice(&self) -> String {
-        let running = self
-            .switches
-            .iter()
-            .rev()
-            .filter(|switch| !switch.is_paused);
-        self.summary.clone() + &listing("To pause syncing:", running.map(|switch| &switch.pause))
+        let running = self.switches.iter().filter(|switch| !switch.is_paused);
+        let commands = running.rev().map(|switch| &switch.pause);
+        self.summary.clone() + &listing("To pause syncing:", commands)
     }
 
     /// The notice, and how to resume the sync.
@@ -77,11 +71,8 @@ impl Forecast {
         } else {
             "To resume syncing once Flux has fetched the updated source:"
         };
-        self.notice()
-            + &listing(
-                heading,
-                self.switches.iter().flat_map(|switch| &switch.resume),
-            )
+        let commands = self.switches.iter().flat_map(|switch| &switch.resume);
+        self.notice() + &listing(heading, commands)
     }
 }
 
@@ -173,13 +164,9 @@ fn outcome(manager: &str, change: &Change, outcome: &Outcome) -> String {
 }
 
 fn followed(sources: &[Followed]) -> String {
-    let all: Vec<String> = sources
-        .iter()
-        .map(|s| format!("{}@{}", s.repository, s.revision))
-        .collect();
-    if all.is_empty() {
-        "the repository".to_owned()
-    } else {
-        all.join(" or ")
+    if sources.is_empty() {
+        return "the repository".to_owned();
     }
+    let describe = |source: &Followed| format!("{}@{}", source.repository, source.revision);
+    sources.iter().map(describe).join(" or ")
 }

@@ -48,14 +48,11 @@ pub fn switches(owner: &Owner) -> Vec<Switch> {
             parents,
             ..
         } => {
-            let parents = parents
-                .iter()
-                .map(|(parent, answer)| argocd(parent, found(answer), true));
-            [argocd(owner, found(application), false)]
-                .into_iter()
-                .chain(parents)
-                .flatten()
-                .collect()
+            let mut all = Vec::from_iter(argocd(owner, found(application), false));
+            for (parent, answer) in parents {
+                all.extend(argocd(parent, found(answer), true));
+            }
+            all
         }
         Owner::Flux { owner, object } => vec![flux(owner, found(object))],
     }
@@ -73,12 +70,8 @@ pub(super) fn generator(owner: &Owner) -> Option<String> {
         Owner::Flux { object, .. } => FluxKind::ALL.into_iter().find_map(|kind| {
             let labels = &found(object)["metadata"]["labels"];
             let label = |key: &str| labels[format!("{}/{key}", kind.label_prefix())].as_str();
-            Some(format!(
-                "{} {}/{}",
-                kind.as_str(),
-                label("namespace")?,
-                label("name")?
-            ))
+            let (namespace, name) = (label("namespace")?, label("name")?);
+            Some(format!("{} {namespace}/{name}", kind.as_str()))
         }),
     }
 }
@@ -108,7 +101,7 @@ fn argocd(owner: &ArgoCdOwner, application: &Value, is_parent: bool) -> Option<S
         annotations[SKIP_RECONCILE] = Value::Null;
     }
     Some(Switch {
-        object: format!("Application {}/{}", owner.namespace, owner.name),
+        object: owner.to_string(),
         is_parent,
         fetches: true,
         shorter: None,
@@ -150,7 +143,7 @@ fn flux(owner: &FluxOwner, object: &Value) -> Switch {
     };
     let resume = reconcile.into_iter().chain([program("resume")]).collect();
     Switch {
-        object: format!("{} {}/{}", owner.kind.as_str(), owner.namespace, owner.name),
+        object: owner.to_string(),
         is_parent: false,
         is_paused: is_suspended(owner.kind, object),
         pause: suspend(true),
@@ -169,24 +162,17 @@ fn fetch(owner: &FluxOwner, object: &Value) -> Option<([Command; 2], Command)> {
     let source =
         Some(&object["spec"]["sourceRef"]).filter(|source| source["kind"] == "GitRepository")?;
     let namespace = source["namespace"].as_str().unwrap_or(&owner.namespace);
-    let reconcile = Command::new("flux reconcile source git").arg(text(source, "/name"));
+    let name = text(source, "/name");
+    let reconcile = Command::new("flux reconcile source git").arg(name);
     let kubectl = |verb| {
         Command::new("kubectl")
             .namespace(namespace)
             .words(verb)
-            .object(
-                "gitrepositories.source.toolkit.fluxcd.io",
-                text(source, "/name"),
-            )
+            .object("gitrepositories.source.toolkit.fluxcd.io", name)
     };
     // Each pause increments the generation.
-    let token = format!(
-        "{}-{}",
-        owner.name,
-        object["metadata"]["generation"]
-            .as_i64()
-            .unwrap_or_default()
-    );
+    let generation = object["metadata"]["generation"].as_i64();
+    let token = format!("{}-{}", owner.name, generation.unwrap_or_default());
     let steps = [
         kubectl("annotate")
             .words("--overwrite")

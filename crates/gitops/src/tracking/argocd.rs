@@ -3,9 +3,7 @@
 use ichor_k8s::reader::is_object_name;
 use serde_json::Value;
 
-use super::{
-    Answer, Answers, ArgoCdMark, ArgoCdOwner, CannotTell, Finding, Question, Subject, Tracking,
-};
+use super::{Answer, Answers, ArgoCdMark, ArgoCdOwner, Finding, Question, Subject, Tracking};
 
 /// The annotation that names an Application and the object that it tracks.
 pub const TRACKING_ID: &str = "argocd.argoproj.io/tracking-id";
@@ -66,12 +64,7 @@ pub(super) fn finding(subject: &Subject, namespace: &str, answers: &Answers) -> 
     let question = Question::ArgoCdConfig {
         namespace: namespace.to_owned(),
     };
-    let unknown = |cause: String| {
-        Finding::Unknown(CannotTell {
-            read: question.to_string(),
-            cause,
-        })
-    };
+    let unknown = |cause: String| Finding::unknown(&question, cause);
     let config = match answers.get(&question) {
         None => return Finding::Ask(question),
         Some(Answer::Failed(cause)) => return unknown(cause.clone()),
@@ -121,10 +114,7 @@ fn named_by_label(owner: ArgoCdOwner, answers: &Answers) -> Finding {
     match answers.get(&question) {
         None => Finding::Ask(question),
         Some(Answer::Absent | Answer::NoKind) => Finding::Nobody,
-        Some(Answer::Failed(cause)) => Finding::Unknown(CannotTell {
-            read: question.to_string(),
-            cause: cause.clone(),
-        }),
+        Some(Answer::Failed(cause)) => Finding::unknown(&question, cause),
         Some(Answer::Found(_)) => Finding::Owner(Tracking::ArgoCd(owner)),
     }
 }

@@ -3,9 +3,7 @@
 use ichor_k8s::reader::is_object_name;
 use serde_json::Value;
 
-use super::{
-    Answer, Answers, CannotTell, Finding, FluxKind, FluxMark, FluxOwner, Subject, Tracking,
-};
+use super::{Answer, Answers, Finding, FluxKind, FluxMark, FluxOwner, Subject, Tracking};
 
 /// Checks the owner labels of `kind` on `subject`. If the owner has an inventory, the inventory
 /// decides, because many controllers copy labels to child objects.
@@ -31,21 +29,15 @@ pub(super) fn finding(kind: FluxKind, subject: &Subject, answers: &Answers) -> F
     };
     let question = named(FluxMark::Labels).question();
     let owner = |mark| Finding::Owner(Tracking::Flux(named(mark)));
-    let unknown = |cause: String| {
-        Finding::Unknown(CannotTell {
-            read: question.to_string(),
-            cause,
-        })
-    };
     match answers.get(&question) {
         None => Finding::Ask(question),
         Some(Answer::Absent | Answer::NoKind) => owner(FluxMark::Elsewhere),
-        Some(Answer::Failed(cause)) => unknown(cause.clone()),
+        Some(Answer::Failed(cause)) => Finding::unknown(&question, cause),
         Some(Answer::Found(object)) => match listed(object, subject) {
             Ok(None) => owner(FluxMark::Labels),
             Ok(Some(true)) => owner(FluxMark::Inventory),
             Ok(Some(false)) => Finding::Dropped(named(FluxMark::NotListed)),
-            Err(cause) => unknown(cause),
+            Err(cause) => Finding::unknown(&question, cause),
         },
     }
 }
@@ -64,22 +56,14 @@ pub(crate) fn listed(owner: &Value, subject: &Subject) -> Result<Option<bool>, S
     let wanted = inventory_id(subject);
     let mut found = false;
     for entry in entries {
-        let id = entry
-            .get("id")
-            .and_then(Value::as_str)
-            .ok_or("an entry in status.inventory has no id")?;
-        found |= id == wanted;
+        let id = entry["id"].as_str();
+        found |= id.ok_or("an entry in status.inventory has no id")? == wanted;
     }
     Ok(Some(found))
 }
 
 /// `<namespace>_<name>_<group>_<Kind>`; a colon in a name (RBAC) is stored as `__`.
 fn inventory_id(subject: &Subject) -> String {
-    format!(
-        "{}_{}_{}_{}",
-        subject.namespace,
-        subject.name.replace(':', "__"),
-        subject.group,
-        subject.kind
-    )
+    let (namespace, name) = (&subject.namespace, subject.name.replace(':', "__"));
+    format!("{namespace}_{name}_{}_{}", subject.group, subject.kind)
 }

@@ -331,6 +331,23 @@ fn all_sources_count_and_a_hydrated_application_follows_its_dry_source() {
 }
 
 #[test]
+fn a_hydrator_takes_precedence_over_several_sources() {
+    let dry = "https://git.example.com/ops/dry";
+    let forecast = argocd(&[
+        ("/spec/sources", json!([{"repoURL": REPOSITORY}])),
+        (
+            "/spec/sourceHydrator",
+            json!({"drySource": {"repoURL": dry}}),
+        ),
+    ]);
+    let Outcome::AtNextCommit { sources, .. } = forecast.outcome else {
+        panic!();
+    };
+    let named: Vec<_> = sources.iter().map(|s| s.repository.as_str()).collect();
+    assert_eq!(named, [dry]);
+}
+
+#[test]
 fn credentials_in_a_source_do_not_reach_the_notice() {
     let url = json!("https://otto:s3cret@git.example.com/ops/fleet");
     let forecast = argocd(&[("/spec/source/repoURL", url)]);
