@@ -86,6 +86,11 @@ impl Advice {
         }
     }
 
+    /// Advice to run a command that takes no namespace and no connection flags.
+    fn direct(text: impl Into<String>, command: Command) -> Self {
+        Self::run(text, command, "")
+    }
+
     /// Puts safer choices before this advice.
     fn after(self, first: impl IntoIterator<Item = Self>) -> Self {
         let steps = first
@@ -118,17 +123,11 @@ impl Advice {
     }
 
     /// The advice up to its first command, for a summary. `None` if it has no safe command.
-    pub fn first(self) -> Option<Self> {
-        let mut all = Self {
-            alternatives: Vec::new(),
-            ..self
-        }
-        .choices();
-        all.truncate(
-            all.iter()
-                .position(|step| step.command.is_some() && !step.risky)?
-                + 1,
-        );
+    pub fn first(mut self) -> Option<Self> {
+        self.alternatives.clear();
+        let mut all = self.choices();
+        let is_safe = |step: &Self| step.command.is_some() && !step.risky;
+        all.truncate(all.iter().position(is_safe)? + 1);
         Some(all.pop()?.after(all))
     }
 
@@ -146,60 +145,51 @@ impl Advice {
         group: &Group<'_>,
         reader: impl Into<Reader<'r>>,
     ) -> Self {
-        match matter.subject {
-            Subject::Operation(operation)
-                if let Some(entry) = operation
-                    .entries()
-                    .iter()
-                    .find(|m| m.paused_drain.is_some()) =>
-            {
-                // Without `since`, the drain has not begun, and starts as soon as the cause is gone.
-                let Some(pod) = entry
-                    .blocking_pod
-                    .as_ref()
-                    .filter(|pod| pod.since.is_some())
-                else {
-                    return self;
-                };
-                let condition = match pod.reason {
-                    Reason::Budget => {
-                        " or its PodDisruptionBudget requires fewer pods, but not when more pods become healthy"
-                    }
-                    Reason::Error | Reason::Throttled | Reason::SeveralBudgets => {
-                        " or its eviction no longer fails"
-                    }
-                    _ => "",
-                };
-                let has_windows = group
-                    .cluster
-                    .is_some_and(|c| !c.rollout().windows.is_empty());
-                let window = if has_windows {
-                    "in the next maintenance window, or "
-                } else {
-                    ""
-                };
-                let text = format!(
-                    "The agent is not retrying the drain. It retries {window}when the pod leaves{condition}. To retry now:"
-                );
-                let resume = Advisor::new(group, reader.into())
-                    .run(text, ichor("resume", name_of(&operation.metadata)));
-                resume.after([self])
+        let Subject::Operation(operation) = matter.subject else {
+            return self;
+        };
+        let advisor = Advisor::new(group, reader.into());
+        let mut entries = operation.entries().iter();
+        let Some(entry) = entries.find(|entry| entry.paused_drain.is_some()) else {
+            return match operation.phase() {
+                OperationPhase::Paused => advisor.resume(operation, Some(self)),
+                _ => self,
+            };
+        };
+        // Without `since`, the drain has not begun, and starts as soon as the cause is gone.
+        let Some(pod) = entry.blocking_pod.as_ref().filter(|p| p.since.is_some()) else {
+            return self;
+        };
+        let condition = match pod.reason {
+            Reason::Budget => {
+                " or its PodDisruptionBudget requires fewer pods, but not when more pods become healthy"
             }
-            Subject::Operation(operation) if operation.phase() == OperationPhase::Paused => {
-                Advisor::new(group, reader.into()).resume(operation, Some(self))
+            Reason::Error | Reason::Throttled | Reason::SeveralBudgets => {
+                " or its eviction no longer fails"
             }
-            _ => self,
-        }
+            _ => "",
+        };
+        let has_windows = group
+            .cluster
+            .is_some_and(|c| !c.rollout().windows.is_empty());
+        let window = if has_windows {
+            "in the next maintenance window, or "
+        } else {
+            ""
+        };
+        let text = format!(
+            "The agent is not retrying the drain. It retries {window}when the pod leaves{condition}. To retry now:"
+        );
+        let resume = ichor("resume", name_of(&operation.metadata));
+        advisor.run(text, resume).after([self])
     }
 
     /// Each text, followed by its indented command.
     pub fn lines(self) -> impl Iterator<Item = String> {
-        let mut lines = Vec::new();
-        for step in self.choices() {
-            lines.push(printable(&step.text).into_owned());
-            lines.extend(step.command.iter().map(|command| format!("  {command}")));
-        }
-        lines.into_iter()
+        self.choices().into_iter().flat_map(|step| {
+            let command = step.command.map(|command| format!("  {command}"));
+            std::iter::once(printable(&step.text).into_owned()).chain(command)
+        })
     }
 }
 
@@ -303,25 +293,18 @@ pub fn talosctl(address: &str, words: &'static str) -> Command {
 /// Advice to confirm the fault of `machine`. The agent's view alone justifies no wipe.
 fn inspect(machine: &TalosMachine) -> Advice {
     let (name, address) = (name_of(&machine.metadata), &machine.spec.address);
-    if is_unreachable(machine) {
-        Advice::run(
-            format!("To see whether {name} responds to you:"),
-            talosctl(address, "version"),
-            "",
-        )
+    let (text, words) = if is_unreachable(machine) {
+        (format!("To see whether {name} responds to you:"), "version")
     } else {
-        Advice::run(
-            format!("To read the etcd log of {name}:"),
-            talosctl(address, "logs etcd"),
-            "",
-        )
-    }
+        (format!("To read the etcd log of {name}:"), "logs etcd")
+    };
+    Advice::direct(text, talosctl(address, words))
 }
 
 /// Advice to wipe the system partitions of the machine at `address`.
 fn wipe(text: impl Into<String>, address: &str) -> Advice {
     let reset = "reset --graceful=false --reboot --system-labels-to-wipe STATE,EPHEMERAL";
-    Advice::run(text, talosctl(address, reset), "")
+    Advice::direct(text, talosctl(address, reset))
 }
 
 /// The next step for `matter`.
@@ -376,7 +359,7 @@ fn for_subject(advisor: &Advisor<'_>, matter: &Finding<'_>) -> Advice {
         {
             let text = "The cluster may still be running. Check the site's power, and the agent's route to port 50000. To see whether the control planes respond to you:";
             let command = talosctl(&advisor.control_plane_addresses().join(","), "version");
-            Advice::run(text, command, "").or([advisor.cluster(QuorumLost).risky()])
+            Advice::direct(text, command).or([advisor.cluster(QuorumLost).risky()])
         }
         Subject::Cluster if ichor_api::conditions::BackupReason::of(reason).is_some() => advisor
             .run(

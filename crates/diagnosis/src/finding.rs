@@ -2,7 +2,7 @@
 
 use ichor_api::cluster::{AbandonedRemoval, NotWiped};
 use ichor_api::conditions::{READY, REMOVAL};
-use ichor_api::machine::{BudgetStatus, DrainStatus};
+use ichor_api::machine::DrainStatus;
 use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase;
 use ichor_api::reason::Reason;
@@ -10,6 +10,7 @@ use ichor_api::recovery::LossKind;
 use ichor_api::restore::HeldWorkKind;
 use ichor_api::{Condition, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_rollout::{stored::is_slow_start, workloads};
+use ichor_rules::drain::describe_budget;
 use ichor_text::{count, printable};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
@@ -308,15 +309,4 @@ impl Finding<'_> {
         };
         self.title(clock) + state
     }
-}
-
-/// Formats a PodDisruptionBudget with its counts.
-pub fn describe_budget(budget: &BudgetStatus) -> String {
-    format!(
-        "{} ({} allowed; {} healthy, {} required)",
-        budget.name,
-        count(budget.allowed, "disruption"),
-        budget.current,
-        budget.desired
-    )
 }

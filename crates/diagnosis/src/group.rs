@@ -47,7 +47,7 @@ pub struct Group<'a> {
 impl<'a> Group<'a> {
     /// The time from `since` until the agent's last report, so that the local clock does not matter.
     pub fn age(&self, since: Option<&Time>) -> std::time::Duration {
-        let times = since.zip(self.etcd().and_then(|etcd| etcd.observed_at.as_ref()));
+        let times = since.zip(self.observed_at());
         let age = times.and_then(|(since, now)| now.0.duration_since(since.0).try_into().ok());
         age.unwrap_or_default()
     }
@@ -58,8 +58,7 @@ impl<'a> Group<'a> {
         machine: &'m TalosMachine,
         others: &[&'m TalosMachine],
     ) -> Option<StagedDamage<'m>> {
-        let now = self.etcd().and_then(|etcd| etcd.observed_at.as_ref());
-        staged_damage(machine, others, now)
+        staged_damage(machine, others, self.observed_at())
     }
 
     /// The status of the TalosCluster.
@@ -82,6 +81,16 @@ impl<'a> Group<'a> {
     /// The agent's last report on etcd.
     pub fn etcd(&self) -> Option<&'a EtcdStatus> {
         self.cluster?.status.as_ref()?.etcd.as_ref()
+    }
+
+    /// The same report, if etcd has a leader. Otherwise its members and alarms may be outdated.
+    pub(crate) fn led_etcd(&self) -> Option<&'a EtcdStatus> {
+        self.etcd().filter(|etcd| etcd.leader.is_some())
+    }
+
+    /// When the agent last reported on etcd.
+    fn observed_at(&self) -> Option<&'a Time> {
+        self.etcd()?.observed_at.as_ref()
     }
 
     /// The patch called `name`, if it has been read.
@@ -137,7 +146,7 @@ impl<'a> Group<'a> {
         let cluster = self.cluster?;
         let ready = cluster.condition(READY);
         let ready = ready.and_then(|ready| ClusterReason::of(ready.reason));
-        let seen = self.etcd().and_then(|etcd| etcd.observed_at.as_ref());
+        let seen = self.observed_at();
         // A later status is from an agent that has just been elected, or that runs without an election.
         if let Some(since) = &self.leaderless_since
             && seen.is_none_or(|seen| seconds_between(since, seen.0) <= TAKEOVER)
@@ -168,10 +177,8 @@ pub fn group<'a>(
         groups.entry(key).or_default().cluster = Some(cluster);
     }
     for machine in machines {
-        let key = (
-            namespace_of(&machine.metadata),
-            machine.spec.cluster_ref.name.as_str(),
-        );
+        let cluster = machine.spec.cluster_ref.name.as_str();
+        let key = (namespace_of(&machine.metadata), cluster);
         groups.entry(key).or_default().machines.push(machine);
     }
     groups.retain(|(_, name), _| only.is_none_or(|only| only == *name));
@@ -194,10 +201,8 @@ pub fn group_all<'a>(
 ) -> Vec<Group<'a>> {
     let mut groups = group(clusters, machines, only);
     for operation in operations {
-        let (namespace, cluster) = (
-            namespace_of(&operation.metadata),
-            &operation.spec.cluster_ref.name,
-        );
+        let namespace = namespace_of(&operation.metadata);
+        let cluster = &operation.spec.cluster_ref.name;
         let is_its = |g: &&mut Group<'_>| g.namespace == namespace && g.name == cluster;
         if let Some(its) = groups.iter_mut().find(is_its) {
             its.operations.push(operation);

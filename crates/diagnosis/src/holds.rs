@@ -1,6 +1,7 @@
 //! Lists every hold that a user releases by setting an annotation to its token.
 
 use ichor_api::migration::HOLD_CAUSE;
+use ichor_api::recovery::Recovery;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
@@ -81,20 +82,12 @@ impl Holder<'_> {
                 add(Migration, names::RESUME_MIGRATION, token, HOLD_CAUSE);
                 if let Some(hold) = objects::hold(cluster) {
                     let cause = format!("the automatic reboot {} was canceled", hold.operation);
-                    add(
-                        Reboots,
-                        names::RESUME_ROLLOUT,
-                        Some(hold.token.clone()),
-                        &cause,
-                    );
+                    let token = Some(hold.token.clone());
+                    add(Reboots, names::RESUME_ROLLOUT, token, &cause);
                 }
                 if let Some(hold) = cluster.upgrade_hold() {
-                    add(
-                        Upgrades,
-                        names::RESUME_UPGRADE,
-                        Some(hold.token.clone()),
-                        &hold.message,
-                    );
+                    let token = Some(hold.token.clone());
+                    add(Upgrades, names::RESUME_UPGRADE, token, &hold.message);
                 }
             }
             Self::Machine(machine) => {
@@ -104,12 +97,7 @@ impl Holder<'_> {
                 add(Boot, names::RESUME, token, "");
                 add(Trial, names::RESUME, machine.failed_trial(), "");
                 let loss = crate::findings::damage(machine).and(machine.unaccepted_recovery());
-                add(
-                    Loss,
-                    names::ACCEPT_LOSS,
-                    loss.map(ichor_api::recovery::Recovery::token),
-                    "",
-                );
+                add(Loss, names::ACCEPT_LOSS, loss.map(Recovery::token), "");
             }
             Self::Operation(operation) => {
                 let token = operation.status.as_ref().and_then(|s| s.hold.clone());

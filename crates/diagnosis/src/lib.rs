@@ -21,7 +21,8 @@ pub mod restarts;
 mod state;
 mod suspects;
 
-pub use finding::{Finding, Subject, describe_budget};
+pub use finding::{Finding, Subject};
 pub use group::{ETCD_STALE_AFTER, Group, group, group_all};
+pub use ichor_rules::drain::describe_budget;
 pub use reader::{Given, Reader};
 pub use state::State;

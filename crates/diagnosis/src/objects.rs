@@ -1,6 +1,7 @@
 //! Reads optional fields of Ichor's objects.
 
 use ichor_api::cluster::{EtcdMemberStatus, EtcdStatus, RolloutHold};
+use ichor_api::operation::{OperationMachine, OperationPhase};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -49,10 +50,16 @@ pub fn member_of<'e>(machine: &TalosMachine, etcd: &'e EtcdStatus) -> Option<&'e
     })
 }
 
+/// The first machine on which the operation has paused.
+pub(crate) fn paused_entry(operation: &TalosOperation) -> Option<&OperationMachine> {
+    let mut entries = operation.entries().iter();
+    entries.find(|entry| entry.phase == OperationPhase::Paused)
+}
+
 /// Whether the operation has restarted `machine`, and has not seen it recover.
 pub fn has_not_recovered(operation: &TalosOperation, machine: &str) -> bool {
     operation.entry(machine).is_some_and(|entry| {
-        entry.phase != ichor_api::operation::OperationPhase::Complete
+        entry.phase != OperationPhase::Complete
             && (entry.boot_id.is_some()
                 || entry.retried
                 || (operation.kubernetes_target().is_some() && entry.started_at.is_some()))

@@ -188,15 +188,11 @@ pub fn running_operation<'a>(
     machine: &TalosMachine,
     group: &Group<'a>,
 ) -> Option<&'a TalosOperation> {
-    match of_an_operation(machine, group)
-        .filter(|matter| matter.moving)?
-        .subject
-    {
-        Subject::Operation(operation) if operation.phase() != OperationPhase::Pending => {
-            Some(operation)
-        }
-        _ => None,
-    }
+    let matter = of_an_operation(machine, group)?;
+    let Subject::Operation(operation) = matter.subject else {
+        return None;
+    };
+    (matter.moving && operation.phase() != OperationPhase::Pending).then_some(operation)
 }
 
 /// What no single machine reports: waiting rollouts, failed operations, pauses and cancellations.

@@ -1,6 +1,7 @@
 //! The only constructor of a [`Fleet`].
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
 
 use ichor_api::conditions::RolloutReason;
 use ichor_api::recovery::Recovery;
@@ -16,6 +17,7 @@ use ichor_rules::nodes::NodeSummary;
 use ichor_schedule::window;
 use ichor_storage::Unrecovered;
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::{patch, requests, storage};
 
@@ -76,16 +78,8 @@ impl<'a> Request<'a> {
 }
 
 /// A [`Fleet`] that cannot be edited, so that no caller can change a fact to ask another question.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Deref)]
 pub struct Facts(Fleet);
-
-impl std::ops::Deref for Facts {
-    type Target = Fleet;
-
-    fn deref(&self) -> &Fleet {
-        &self.0
-    }
-}
 
 impl Objects<'_> {
     pub fn fleet(&self, request: Request<'_>, live: &Live) -> Facts {
@@ -129,10 +123,7 @@ impl Objects<'_> {
         let (mut operations, requested) = (self.operations.clone(), request.operation());
         operations.retain(|o| requested.is_none_or(|newer| newer.metadata.uid != o.metadata.uid));
         operations.extend(requested);
-        let delay = self
-            .cluster
-            .map(|c| c.rollout().delay())
-            .unwrap_or_default();
+        let delay = self.cluster.map_or(Duration::ZERO, |c| c.rollout().delay());
         let states = match request {
             Request::Stored(operation) => requests::states(operation, &stored, delay, self.now),
             Request::Planned(_, names) => {
@@ -219,13 +210,10 @@ impl Live {
             return Some(Vec::new());
         }
         let status = cluster.health_check_status()?;
-        let is_recent = status
-            .checked_at
-            .iter()
-            .any(|at| now.duration_since(at.0).as_mins() < 2);
+        let is_recent = |at: &Time| now.duration_since(at.0).as_mins() < 2;
         let reason = RolloutReason::HealthCheckFailed;
         let failed = status.failures.iter().cloned();
-        (is_recent || !status.failures.is_empty()).then(|| {
+        (status.checked_at.iter().any(is_recent) || !status.failures.is_empty()).then(|| {
             failed
                 .map(|stored| FailedCheck { reason, stored })
                 .collect()

@@ -183,10 +183,8 @@ pub fn reports_setting(machine: &TalosMachine) -> bool {
     let Some(applied) = machine.condition(CONFIG_APPLIED) else {
         return false;
     };
-    match (
-        Reason::of(applied.reason),
-        machine.condition(CONFIG_BLOCKED),
-    ) {
+    let blocked = machine.condition(CONFIG_BLOCKED);
+    match (Reason::of(applied.reason), blocked) {
         (Some(Reason::NeedsUpgrade | Reason::NeedsFile), _) => true,
         (_, Some(blocked)) => blocked.reason == applied.reason && !machine.is(CONFIG_BLOCKED),
         _ => false,

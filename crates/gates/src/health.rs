@@ -35,14 +35,9 @@ pub fn compile(check: &HealthCheck) -> Result<Expression, HealthCheckError> {
             .ok_or_else(|| HealthCheckError::Malformed(field, value.to_owned()))
     };
     // These become parts of a URL.
-    let HealthCheck {
-        api_version, kind, ..
-    } = check;
-    require(
-        "apiVersion",
-        api_version,
-        api_version.splitn(2, '/').all(is_object_name),
-    )?;
+    let (version, kind) = (&check.api_version, &check.kind);
+    let is_valid = version.splitn(2, '/').all(is_object_name);
+    require("apiVersion", version, is_valid)?;
     require("kind", kind, is_object_name(&kind.to_ascii_lowercase()))?;
     if let Some(namespace) = &check.namespace {
         require("namespace", namespace, is_object_name(namespace))?;

@@ -7,8 +7,11 @@ use std::collections::BTreeSet;
 
 use ichor_api::conditions::{JOINED, MachineReadyReason, NotJoinedReason, READY};
 use ichor_api::{ConditionStatus, TalosMachine};
+use itertools::Itertools as _;
 
 use ichor_k8s::reader::FreshMachines;
+
+use crate::owners::name_of;
 
 /// The source that a count uses to decide which machines are voters.
 #[derive(Clone, Copy, Debug)]
@@ -64,9 +67,8 @@ pub fn counts_as_approved(machine: &TalosMachine) -> bool {
 pub fn recorded_as_no_voter(machine: &TalosMachine) -> bool {
     machine.condition(JOINED).is_some_and(|joined| {
         joined.status == ConditionStatus::False
-            && [NotJoinedReason::NeverVoter, NotJoinedReason::MemberGone]
-                .iter()
-                .any(|reason| joined.reason == *reason)
+            && (joined.reason == NotJoinedReason::NeverVoter
+                || joined.reason == NotJoinedReason::MemberGone)
     })
 }
 
@@ -95,14 +97,9 @@ pub fn count(machines: &FreshMachines, target: &str, basis: Basis<'_>) -> Approv
 }
 
 fn count_in(machines: &[TalosMachine], target: &str, basis: Basis<'_>) -> ApprovedControlPlanes {
-    let mut counted = Vec::new();
-    for machine in machines.iter().filter(|m| counts_as_approved(m)) {
-        let name = machine.metadata.name.clone().unwrap_or_default();
-        if is_counted(machine, &name, name == target, basis) {
-            counted.push(name);
-        }
-    }
-    counted.sort();
+    let counts = |m: &&TalosMachine| counts_as_approved(m) && is_counted(m, target, basis);
+    let names = machines.iter().filter(counts).map(name_of);
+    let counted: Vec<_> = names.sorted().collect();
     let target_counts = counted.iter().any(|name| name == target);
     ApprovedControlPlanes {
         counted,
@@ -110,18 +107,19 @@ fn count_in(machines: &[TalosMachine], target: &str, basis: Basis<'_>) -> Approv
     }
 }
 
-fn is_counted(machine: &TalosMachine, name: &str, is_target: bool, basis: Basis<'_>) -> bool {
+fn is_counted(machine: &TalosMachine, target: &str, basis: Basis<'_>) -> bool {
+    let name = name_of(machine);
     match basis {
         // The live list overrides the record: every listed voter counts, even one that rejoined.
         Basis::UnderLock {
             voters: Some(voters),
-        } => voters.contains(name),
+        } => voters.contains(&name),
         // Without a list, assume that another machine that is being deleted is not a voter.
         // Undercounting is safe.
         Basis::Admission | Basis::UnderLock { voters: None } => {
             !recorded_as_no_voter(machine)
                 && !leave_confirmed(machine)
-                && (is_target || !machine.is_being_deleted())
+                && (name == target || !machine.is_being_deleted())
         }
     }
 }

@@ -12,23 +12,25 @@ fn number(n: usize) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)
 }
 
+/// The control planes before and after the removal, and both as the numbers of a [`Check`].
+fn before_and_after(counted: &ApprovedControlPlanes) -> (usize, usize, Option<(i64, i64)>) {
+    let n = counted.n();
+    let left = n - usize::from(counted.target_counts());
+    (n, left, Some((number(n), number(left))))
+}
+
 /// Refuses to remove one of `n` control planes if `n-1 < n/2+1` or none would remain. No override,
 /// annotation or flag bypasses this rule.
 ///
 /// A target that is not a voter passes, because removing it does not affect the quorum.
 pub fn quorum(counted: &ApprovedControlPlanes, target: &str) -> Check {
-    let n = counted.n();
+    let (n, left, numbers) = before_and_after(counted);
+    let pass = |message: String| Check::proceed(Rule::Quorum, numbers, message);
     if !counted.target_counts() {
-        return Check::proceed(
-            Rule::Quorum,
-            Some((number(n), number(n))),
-            format!(
-                "{target} is not a voting etcd member, so the number of voting control planes stays at {n}"
-            ),
-        );
+        return pass(format!(
+            "{target} is not a voting etcd member, so the number of voting control planes stays at {n}"
+        ));
     }
-    let left = n - 1;
-    let numbers = Some((number(n), number(left)));
     if left == 0 {
         return Check::refuse(
             Rule::Quorum,
@@ -51,11 +53,9 @@ pub fn quorum(counted: &ApprovedControlPlanes, target: &str) -> Check {
             ),
         );
     }
-    Check::proceed(
-        Rule::Quorum,
-        numbers,
-        format!("{n} control planes now, {left} after; quorum requires {needed}"),
-    )
+    pass(format!(
+        "{n} control planes now, {left} after; quorum requires {needed}"
+    ))
 }
 
 /// Blocks the removal while `n-1 < spec.controlPlane.count`. A target that has been unhealthy for
@@ -69,35 +69,22 @@ pub fn declared_count(
     declared: i32,
     is_unhealthy_long: bool,
 ) -> Check {
-    let n = counted.n();
+    let (n, left, numbers) = before_and_after(counted);
+    let pass = |message: String| Check::proceed(Rule::DeclaredCount, numbers, message);
     if !counted.target_counts() {
-        return Check::proceed(
-            Rule::DeclaredCount,
-            Some((number(n), number(n))),
-            format!(
-                "{target} is not a voting etcd member, so spec.controlPlane.count does not apply"
-            ),
-        );
+        return pass(format!(
+            "{target} is not a voting etcd member, so spec.controlPlane.count does not apply"
+        ));
     }
-    let left = n.saturating_sub(1);
-    let numbers = Some((number(n), number(left)));
     if number(left) >= i64::from(declared) {
-        return Check::proceed(
-            Rule::DeclaredCount,
-            numbers,
-            format!(
-                "{left} of {n} control planes would remain; spec.controlPlane.count is {declared}"
-            ),
-        );
+        return pass(format!(
+            "{left} of {n} control planes would remain; spec.controlPlane.count is {declared}"
+        ));
     }
     if is_unhealthy_long {
-        return Check::proceed(
-            Rule::DeclaredCount,
-            numbers,
-            format!(
-                "{target} has been unhealthy for 5 minutes, so it can be removed although only {left} of the {declared} control planes in spec.controlPlane.count would remain"
-            ),
-        );
+        return pass(format!(
+            "{target} has been unhealthy for 5 minutes, so it can be removed although only {left} of the {declared} control planes in spec.controlPlane.count would remain"
+        ));
     }
     Check::wait(
         Rule::DeclaredCount,

@@ -9,8 +9,8 @@ mod selector;
 pub mod workloads;
 
 pub use budget::{
-    Forecast, blocked_by, budgets_of, explain, explain_for, forecast, ignores_budgets, is_ready,
-    is_relaxed, is_rook,
+    Forecast, blocked_by, budgets_of, describe_budget, explain, explain_for, forecast,
+    ignores_budgets, is_ready, is_relaxed, is_rook,
 };
 pub use cordon::{Operator, cordoned_at, has_returned, outlasts_cordon};
 pub use selector::{LabelQuery, SelectorError, check_label};
@@ -19,7 +19,7 @@ use ichor_api::common::{DrainOptions, EmptyDirPolicy, UnmanagedPolicy};
 use ichor_api::names;
 use ichor_api::reason::Reason;
 use ichor_k8s::conditions::has_terminated;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::ResourceExt as _;
 use std::time::Duration;
@@ -45,10 +45,7 @@ impl DrainPolicy {
     /// Parses `options`. An invalid `skipSelector` is an error, which must stop a drain before
     /// anything is cordoned or evicted.
     pub fn new(options: &DrainOptions) -> Result<Self, SelectorError> {
-        let skip = match options.skip_selector.as_deref() {
-            Some(selector) => LabelQuery::parse(selector)?,
-            None => None,
-        };
+        let skip = LabelQuery::parse(options.skip_selector.as_deref().unwrap_or_default())?;
         Ok(Self {
             empty_dir: options.empty_dir.unwrap_or_default(),
             unmanaged: options.unmanaged.unwrap_or_default(),
@@ -159,11 +156,14 @@ pub fn pod_name(pod: &Pod) -> String {
     )
 }
 
+fn volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
+    pod.spec.iter().flat_map(|s| s.volumes.iter().flatten())
+}
+
 /// The claims that `pod` uses in its namespace, including those of ephemeral volumes.
 pub fn claims_of(pod: &Pod) -> impl Iterator<Item = String> + '_ {
     let name = pod.metadata.name.as_deref().unwrap_or_default();
-    let volumes = pod.spec.iter().flat_map(|s| s.volumes.iter().flatten());
-    volumes.filter_map(move |v| match (&v.persistent_volume_claim, &v.ephemeral) {
+    volumes(pod).filter_map(move |v| match (&v.persistent_volume_claim, &v.ephemeral) {
         (Some(claim), _) => Some(claim.claim_name.clone()),
         (None, Some(_)) => Some(format!("{name}-{}", v.name)),
         (None, None) => None,
@@ -178,11 +178,12 @@ pub fn controller(pod: &Pod) -> Option<&OwnerReference> {
 
 /// Whether `pod` is an agent pod, which a drain removes last. `namespace` is the agent's.
 pub fn is_agent_pod(pod: &Pod, namespace: &str) -> bool {
-    pod.metadata.namespace.as_deref() == Some(namespace)
-        && pod
-            .labels()
-            .get("app.kubernetes.io/name")
-            .is_some_and(|name| name == names::AGENT_APP)
+    pod.metadata.namespace.as_deref() == Some(namespace) && is_agent_app(pod)
+}
+
+pub(crate) fn is_agent_app(pod: &Pod) -> bool {
+    let app = pod.labels().get("app.kubernetes.io/name");
+    app.is_some_and(|app| app == names::AGENT_APP)
 }
 
 /// What a drain does with `pod`. The first filter that applies decides: selector, dead node,
@@ -191,12 +192,8 @@ pub fn is_agent_pod(pod: &Pod, namespace: &str) -> bool {
 /// Unlike kubectl, this does not look up the DaemonSet (the garbage collector deletes orphaned
 /// pods), skips finished pods, and never refuses a pod that is already terminating.
 pub fn classify(pod: &Pod, policy: &DrainPolicy, context: DrainContext) -> Disposition {
-    let meta = &pod.metadata;
-    if policy
-        .skip
-        .as_ref()
-        .is_some_and(|s| s.matches(meta.labels.as_ref()))
-    {
+    let (meta, skip) = (&pod.metadata, policy.skip.as_ref());
+    if skip.is_some_and(|s| s.matches(meta.labels.as_ref())) {
         return Disposition::Skip(SkipReason::Selector);
     }
     let terminating = meta.deletion_timestamp.is_some();
@@ -216,11 +213,8 @@ pub fn classify(pod: &Pod, policy: &DrainPolicy, context: DrainContext) -> Dispo
     if terminating {
         return Disposition::Terminating;
     }
-    let empty_dir = pod
-        .spec
-        .iter()
-        .flat_map(|s| s.volumes.iter().flatten())
-        .any(|v| v.empty_dir.is_some() && v.name != ichor_api::backup::SPOOL_VOLUME);
+    let empty_dir =
+        volumes(pod).any(|v| v.empty_dir.is_some() && v.name != ichor_api::backup::SPOOL_VOLUME);
     if empty_dir && policy.empty_dir == EmptyDirPolicy::Refuse {
         return Disposition::Refuse(RefuseReason::EmptyDir);
     }

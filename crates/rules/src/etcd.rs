@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ichor_api::cluster::AlarmKind;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::names::format_etcd_id;
+use itertools::Itertools as _;
 
 use self::database::Database;
 use crate::owners::{Contested, host};
@@ -48,11 +49,8 @@ impl std::fmt::Display for ListedMember {
         if self.started() {
             write!(f, "{} ({id})", printable(&self.name))?;
         } else {
-            write!(
-                f,
-                "{id} (unstarted, {})",
-                printable(&self.peer_urls.join(" "))
-            )?;
+            let urls = self.peer_urls.join(" ");
+            write!(f, "{id} (unstarted, {})", printable(&urls))?;
         }
         if self.learner {
             f.write_str(", a learner")?;
@@ -245,7 +243,7 @@ fn judge(
     leader: Option<u64>,
     leader_applied: Option<u64>,
 ) -> Health {
-    let unhealthy = |why: String| Health::Unhealthy(why);
+    let unhealthy = Health::Unhealthy;
     if !listed.started() {
         return unhealthy("the member has not started".into());
     }
@@ -298,12 +296,9 @@ fn judge(
 /// Instructions for clearing the active alarms, if there are any.
 pub fn end_alarms(members: &Members) -> Option<String> {
     members.alarms.first()?;
-    let raised = |kind, by: &Member| {
-        let id = by.listed.id;
-        members
-            .alarms
-            .iter()
-            .any(|a| a.kind == kind && a.member_id == id)
+    let is_corrupt = |member: &Member| {
+        let mut alarms = members.alarms.iter();
+        alarms.any(|a| a.kind == AlarmKind::Corrupt && a.member_id == member.listed.id)
     };
     let mut steps = Vec::new();
     if members.alarms.iter().all(|a| a.kind == AlarmKind::NoSpace) {
@@ -312,21 +307,13 @@ pub fn end_alarms(members: &Members) -> Option<String> {
                 .to_owned(),
         );
     }
-    for member in members
-        .all
-        .iter()
-        .filter(|member| raised(AlarmKind::Corrupt, member))
-    {
+    for member in members.all.iter().filter(|m| is_corrupt(m)) {
         steps.push(format!(
             "replace control plane {}, whose etcd data is corrupt",
             member.listed
         ));
     }
-    let mut sound = members
-        .all
-        .iter()
-        .filter(|m| !raised(AlarmKind::Corrupt, m));
-    if let Some(member) = sound.next() {
+    if let Some(member) = members.all.iter().find(|m| !is_corrupt(m)) {
         let node = member.listed.peer_urls.first();
         let talosctl = Command::new("talosctl").flag("-n", node.map_or("NODE", |url| host(url)));
         steps.push(talosctl.words("etcd alarm disarm").to_string());
@@ -399,22 +386,15 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
     let needed_after = after / 2 + 1;
     let stand =
         |reason, numbers, message: String| Check::wait(Rule::LiveEtcd, reason, numbers, message);
+    let pass = |message: String| Check::proceed(Rule::LiveEtcd, numbers(voters, after), message);
 
     if listed.is_none() && voters > 0 {
-        return Check::proceed(
-            Rule::LiveEtcd,
-            numbers(voters, voters),
-            format!(
-                "{name} is not an etcd member, so the number of voting members stays at {voters}"
-            ),
-        );
+        return pass(format!(
+            "{name} is not an etcd member, so the number of voting members stays at {voters}"
+        ));
     }
     if members.all.is_empty() {
-        return Check::proceed(
-            Rule::LiveEtcd,
-            numbers(0, 0),
-            "etcd has not been bootstrapped, so there is no quorum to lose",
-        );
+        return pass("etcd has not been bootstrapped, so there is no quorum to lose".to_owned());
     }
     if voters == 0 {
         return stand(
@@ -463,11 +443,8 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
         );
     }
     if is_voter && (target_healthy || !target.unhealthy_long) {
-        let bad: Vec<&Member> = others
-            .iter()
-            .copied()
-            .filter(|m| m.listed.started() && !m.healthy_voter())
-            .collect();
+        let mut bad = others.clone();
+        bad.retain(|m| m.listed.started() && !m.healthy_voter());
         if !bad.is_empty() {
             return stand(
                 reason(&bad),
@@ -503,13 +480,9 @@ pub fn live_etcd(etcd: &LiveEtcd, target: Target<'_>, declared: i32) -> Check {
             );
         }
     }
-    Check::proceed(
-        Rule::LiveEtcd,
-        numbers(voters, after),
-        format!(
-            "etcd voters: {voters} now, {after} after; {healthy_others} healthy without {name}, and quorum requires {needed_after}"
-        ),
-    )
+    pass(format!(
+        "etcd voters: {voters} now, {after} after; {healthy_others} healthy without {name}, and quorum requires {needed_after}"
+    ))
 }
 
 /// Lists the `members` that are not known to be healthy, each with its cause.
@@ -524,13 +497,12 @@ pub fn why_unhealthy(members: &[&Member]) -> String {
             )),
             Health::Healthy => None,
         })
-        .collect::<Vec<_>>()
         .join("; ")
 }
 
 /// Like [`why_unhealthy`], as clauses of a sentence.
 fn causes(members: &[&Member]) -> String {
-    let clauses = members.iter().filter_map(|m| match &m.health {
+    let mut clauses = members.iter().filter_map(|m| match &m.health {
         Health::Unhealthy(why) => Some(format!(
             "member {} is unhealthy: {}",
             m.listed,
@@ -542,7 +514,7 @@ fn causes(members: &[&Member]) -> String {
         )),
         Health::Healthy => None,
     });
-    clauses.collect::<Vec<_>>().join("; ")
+    clauses.join("; ")
 }
 
 /// Whether the only problem with `members` is that some cannot be queried.
@@ -580,7 +552,6 @@ pub fn answers(endpoints: &[(String, String)]) -> String {
     endpoints
         .iter()
         .map(|(endpoint, said)| format!("{}: {}", printable(endpoint), printable(said)))
-        .collect::<Vec<_>>()
         .join("; ")
 }
 
@@ -621,22 +592,14 @@ pub fn member_owners(members: &Members, target: Target<'_>, contested: &[Contest
         .all
         .iter()
         .filter(|m| m.machine.is_none() && !claimed_twice(m))
-        .map(|m| {
-            format!(
-                "{} at {}",
-                m.listed,
-                printable(&m.listed.peer_urls.join(" "))
-            )
-        })
+        .map(|m| &m.listed)
+        .map(|m| format!("{m} at {}", printable(&m.peer_urls.join(" "))))
         .chain(contested.iter().map(ToString::to_string))
         .collect();
     let count = i64::try_from(unknown.len()).unwrap_or(i64::MAX);
     if unknown.is_empty() {
-        return Check::proceed(
-            Rule::MemberOwners,
-            None,
-            "every etcd member has a TalosMachine",
-        );
+        let message = "every etcd member has a TalosMachine";
+        return Check::proceed(Rule::MemberOwners, None, message);
     }
     let known_ill = target
         .member_id
@@ -701,18 +664,14 @@ pub fn away(etcd: &LiveEtcd, target: Target<'_>, overridden: bool) -> Check {
     let own = target.member_id.and_then(|id| members.by_id(id));
     let others: Vec<&Member> = members.voters().filter(|m| Some(*m) != own).collect();
     let healthy_others = others.iter().filter(|m| m.healthy_voter()).count();
-    let figures = numbers(voters, healthy_others);
+    let (name, figures) = (target.machine, numbers(voters, healthy_others));
     let sole = voters == 1 && own.is_some_and(|m| m.listed.votes());
     if sole && overridden {
-        return Check::proceed(
-            Rule::Away,
-            figures,
-            format!(
-                "{} is the only control plane, but an override accepts the downtime",
-                target.machine
-            ),
-        );
+        let message =
+            format!("{name} is the only control plane, but an override accepts the downtime");
+        return Check::proceed(Rule::Away, figures, message);
     }
+    let health = format!("healthy voters: {healthy_others} of {voters}, {majority} required");
     if healthy_others < majority {
         let next = if sole {
             "This is the only control plane, so the Kubernetes API would be down too. Use --allow-downtime to accept the downtime (requires the RBAC verb override)".to_owned()
@@ -725,24 +684,11 @@ pub fn away(etcd: &LiveEtcd, target: Target<'_>, overridden: bool) -> Check {
                 remedy(members, &others, "Repair the unhealthy members first")
             )
         };
-        return Check::wait(
-            Rule::Away,
-            BlockedReason::EtcdUnhealthy,
-            figures,
-            format!(
-                "etcd would lose quorum while {} is down (healthy voters: {healthy_others} of {voters}, {majority} required). {next}",
-                target.machine
-            ),
-        );
+        let message = format!("etcd would lose quorum while {name} is down ({health}). {next}");
+        return Check::wait(Rule::Away, BlockedReason::EtcdUnhealthy, figures, message);
     }
-    Check::proceed(
-        Rule::Away,
-        figures,
-        format!(
-            "etcd keeps quorum while {} is down (healthy voters: {healthy_others} of {voters}, {majority} required)",
-            target.machine
-        ),
-    )
+    let message = format!("etcd keeps quorum while {name} is down ({health})");
+    Check::proceed(Rule::Away, figures, message)
 }
 
 /// Keeps a control plane up while another may be about to go offline. Other reboot tools cordon the

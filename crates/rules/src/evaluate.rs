@@ -61,11 +61,8 @@ pub fn evaluate(disruption: Disruption, facts: &Facts<'_>) -> Vec<(Safeguard, Ch
 
 impl Facts<'_> {
     fn check(&self, disruption: Disruption, safeguard: Safeguard) -> Option<Check> {
-        let (target, name, declared) = (
-            self.target,
-            self.target.machine,
-            self.cluster.spec.control_plane.count,
-        );
+        let (target, name) = (self.target, self.target.machine);
+        let declared = self.cluster.spec.control_plane.count;
         let is_removal = disruption == Disruption::Remove;
         Some(match safeguard {
             Safeguard::Quorum => deletion::quorum(self.counted, name),
@@ -113,11 +110,8 @@ impl Facts<'_> {
 
     fn votes(&self) -> Option<bool> {
         let mut members = self.members()?.all.iter();
-        Some(
-            members
-                .find(|m| m.machine.as_deref() == Some(self.target.machine))?
-                .healthy_voter(),
-        )
+        let member = members.find(|m| m.machine.as_deref() == Some(self.target.machine));
+        member.map(etcd::Member::healthy_voter)
     }
 
     fn repair(&self) -> Option<Repair> {

@@ -1,24 +1,21 @@
 //! Which requests `spec.mode: Observe` refuses, and how that is reported.
 
-use ichor_api::conditions::{MachineReadyReason, NODE_READY};
-use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation};
+use ichor_api::conditions::MachineReadyReason;
+use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_text::shell::Command;
 use serde_json::json;
 
+use crate::availability::reported_node_ready;
 use crate::roles::Ability;
 
 /// The name of the rule in refusals and plans.
 pub const RULE: &str = crate::Rule::ObserveMode.as_str();
 
-fn name(cluster: &TalosCluster) -> &str {
-    cluster.metadata.name.as_deref().unwrap_or_default()
-}
-
 /// Why work on `cluster` does not start.
 pub fn cause(cluster: &TalosCluster) -> String {
     format!(
         "TalosCluster {} is in Observe mode, so Ichor changes no machine",
-        name(cluster)
+        cluster.metadata.name.as_deref().unwrap_or_default()
     )
 }
 
@@ -50,9 +47,7 @@ pub fn has_left(cluster: &TalosCluster, machine: &TalosMachine) -> bool {
         members.any(|member| member.machine == machine.metadata.name)
     });
     matches!(machine.ready_reason(), Some(Maintenance | NodeUnreachable))
-        && machine
-            .condition(NODE_READY)
-            .is_some_and(|node| node.status == ConditionStatus::False)
+        && reported_node_ready(machine) == Some(false)
         && !(machine.is_control_plane() && is_listed)
 }
 
@@ -68,7 +63,7 @@ pub fn refuses_removal(cluster: &TalosCluster, machine: &TalosMachine) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ichor_api::conditions::READY;
+    use ichor_api::conditions::{NODE_READY, READY};
 
     #[test]
     fn only_a_machine_that_has_left_can_be_deleted_in_observe_mode() {

@@ -68,11 +68,8 @@ pub fn foreign<'n>(nodes: &'n [NodeSummary], machines: &[TalosMachine]) -> Vec<&
 /// One of the [`foreign`] Nodes that can run the pods of a rebooting worker.
 pub fn foreign_worker(nodes: &[NodeSummary], machines: &[TalosMachine]) -> Option<String> {
     let mut all = foreign(nodes, machines).into_iter();
-    Some(
-        all.find(|node| node.accepts_pods() && !node.is_control_plane)?
-            .name
-            .clone(),
-    )
+    let worker = all.find(|node| node.accepts_pods() && !node.is_control_plane);
+    worker.map(|node| node.name.clone())
 }
 
 /// The conditions that keep new pods off a Ready Node.

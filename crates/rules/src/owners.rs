@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ichor_api::TalosMachine;
 use ichor_api::machine::MachineIdentity;
 use ichor_api::names::{ETCD_MEMBER_ID, format_etcd_id, parse_etcd_id};
+use itertools::Itertools as _;
 
 use crate::count::counts_as_approved;
 use crate::etcd::{ListedMember, NodeReport};
@@ -19,13 +20,7 @@ pub fn assigned_member_id(machine: &TalosMachine) -> Option<u64> {
 
 /// The member ID of a machine: assigned by annotation, else recorded.
 pub fn member_id_of(machine: &TalosMachine) -> Option<u64> {
-    assigned_member_id(machine).or_else(|| {
-        machine
-            .identity()
-            .etcd_member_id
-            .as_deref()
-            .and_then(parse_etcd_id)
-    })
+    assigned_member_id(machine).or_else(|| parse_etcd_id(&machine.identity().etcd_member_id?))
 }
 
 /// The member ID that the agent itself has recorded, if `spec.replaceMember` names that ID.
@@ -36,7 +31,8 @@ pub fn replaced_member_id(machine: &TalosMachine) -> Option<u64> {
 
 /// A member that several machines claim. It has no owner until an administrator resolves the
 /// conflict, so that its health is never read from the wrong machine.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{} (claimed by {})", format_etcd_id(*member_id), claimed_by.join(" and "))]
 pub struct Contested {
     /// The member.
     pub member_id: u64,
@@ -44,19 +40,12 @@ pub struct Contested {
     pub claimed_by: Vec<String>,
 }
 
-impl std::fmt::Display for Contested {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let id = format_etcd_id(self.member_id);
-        write!(f, "{id} (claimed by {})", self.claimed_by.join(" and "))
-    }
-}
-
 /// The machine of each member, by its recorded or assigned ID, and the members that several claim.
 pub fn owners_on_record(machines: &[TalosMachine]) -> (BTreeMap<u64, String>, Vec<Contested>) {
     let mut claims: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     for machine in machines {
         if let Some(id) = member_id_of(machine) {
-            claims.entry(id).or_default().push(name(machine));
+            claims.entry(id).or_default().push(name_of(machine));
         }
     }
     let mut owners = BTreeMap::new();
@@ -93,14 +82,14 @@ pub fn add_joining(
         if machines.iter().any(|m| member_id_of(m) == Some(member.id)) {
             continue;
         }
-        let mut its_own = newcomers.iter().filter(|m| {
-            let report = reports.get(&name(m));
+        let its_own = newcomers.iter().filter(|m| {
+            let report = reports.get(&name_of(m));
             report.is_some_and(|r| r.as_ref().is_ok_and(|r| r.member_id == member.id))
                 || listens_at(member, m)
                 || has_recorded_address(member, &m.identity())
         });
-        if let (Some(owner), None) = (its_own.next(), its_own.next()) {
-            owners.insert(member.id, name(owner));
+        if let Ok(owner) = its_own.exactly_one() {
+            owners.insert(member.id, name_of(owner));
         }
     }
 }
@@ -141,7 +130,7 @@ pub fn host(address: &str) -> &str {
     }
 }
 
-fn name(machine: &TalosMachine) -> String {
+pub(crate) fn name_of(machine: &TalosMachine) -> String {
     machine.metadata.name.clone().unwrap_or_default()
 }
 

@@ -2,11 +2,10 @@
 
 use std::net::SocketAddr;
 
-use ichor_api::names::AGENT_APP;
 use ichor_api::recovery::PodEndpoint;
 use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt as _;
 
+use crate::drain::is_agent_app;
 use crate::drain::workloads::node_of;
 
 /// The shipped NetworkPolicy lets the agent connect to both ports. A pod that does not listen
@@ -23,8 +22,7 @@ pub fn endpoint(pod: &Pod) -> Option<PodEndpoint> {
     {
         return None;
     }
-    let app = pod.labels().get("app.kubernetes.io/name");
-    let port = if app.is_some_and(|app| app == AGENT_APP) {
+    let port = if is_agent_app(pod) {
         AGENT_PORT
     } else {
         DNS_PORT

@@ -1,6 +1,7 @@
 //! The `transitioning` rule: other operations wait while control plane membership is changing.
 
 use ichor_api::conditions::{BlockedReason, TransitioningReason};
+use itertools::Itertools as _;
 
 use crate::etcd::Members;
 use crate::verdict::{Check, Rule};
@@ -41,11 +42,7 @@ pub fn transitioning(
         }
     }
     let reason = causes.first()?.0;
-    let message = causes
-        .into_iter()
-        .map(|(_, text)| text)
-        .collect::<Vec<_>>()
-        .join("; ");
+    let message = causes.iter().map(|(_, text)| text).join("; ");
     Some((reason, message))
 }
 
@@ -55,31 +52,21 @@ pub fn may_disrupt(
     members: Option<&Members>,
     completes_transition: bool,
 ) -> Check {
-    match transitioning(approved, members) {
-        Some((_, message)) if !completes_transition => Check::wait(
-            Rule::Transitioning,
-            BlockedReason::ClusterTransitioning,
-            None,
-            format!(
-                "{message}. Wait if a member is still joining. Otherwise add or remove a control plane to reach an odd number. The operation then continues automatically"
-            ),
+    let message: &str = match transitioning(approved, members) {
+        Some((_, cause)) if !completes_transition => {
+            let message = format!(
+                "{cause}. Wait if a member is still joining. Otherwise add or remove a control plane to reach an odd number. The operation then continues automatically"
+            );
+            let reason = BlockedReason::ClusterTransitioning;
+            return Check::wait(Rule::Transitioning, reason, None, message);
+        }
+        Some((reason, _)) => &format!(
+            "control plane membership is changing ({reason}), and this operation may complete the change"
         ),
-        Some((reason, _)) => Check::proceed(
-            Rule::Transitioning,
-            None,
-            format!(
-                "control plane membership is changing ({reason}), and this operation may complete the change"
-            ),
-        ),
-        None if members.is_none() => Check::proceed(
-            Rule::Transitioning,
-            None,
-            "the TalosMachines show no control plane membership change; etcd's member list was not checked",
-        ),
-        None => Check::proceed(
-            Rule::Transitioning,
-            None,
-            "no control plane membership change is in progress",
-        ),
-    }
+        None if members.is_none() => {
+            "the TalosMachines show no control plane membership change; etcd's member list was not checked"
+        }
+        None => "no control plane membership change is in progress",
+    };
+    Check::proceed(Rule::Transitioning, None, message)
 }

@@ -7,7 +7,10 @@ use ichor_api::TalosMachine;
 use ichor_api::machine::MachineIdentity;
 
 /// A value that two machines both claim.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display(
+    "{field} {value:?} is already used by TalosMachine {with} and must be unique in the cluster. Correct the value, or remove {with} first if that machine no longer exists"
+)]
 pub struct Clash {
     /// The other machine.
     pub with: String,
@@ -15,16 +18,6 @@ pub struct Clash {
     pub field: &'static str,
     /// The value as this machine has it.
     pub value: String,
-}
-
-impl std::fmt::Display for Clash {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "{} {:?} is already used by TalosMachine {} and must be unique in the cluster. Correct the value, or remove {} first if that machine no longer exists",
-            self.field, self.value, self.with, self.with
-        )
-    }
 }
 
 /// The default port of the Talos API.
@@ -90,15 +83,8 @@ pub fn clash<'m>(
 
 /// The machine's Node name: from its spec, or else from its recorded identity.
 fn node_of(machine: &TalosMachine) -> Option<&str> {
-    let recorded = || {
-        machine
-            .status
-            .as_ref()?
-            .identity
-            .as_ref()?
-            .node_name
-            .as_deref()
-    };
+    let identity = machine.status.as_ref().and_then(|s| s.identity.as_ref());
+    let recorded = || identity?.node_name.as_deref();
     machine.spec.node_name.as_deref().or_else(recorded)
 }
 

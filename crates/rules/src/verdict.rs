@@ -118,7 +118,8 @@ pub enum Verdict {
 }
 
 /// The result of one rule, with its counts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, derive_more::Display)]
+#[display("{} [rule: {rule}]", cause.message)]
 pub struct Check {
     /// The rule that was checked.
     pub rule: Rule,
@@ -203,11 +204,5 @@ impl From<&Check> for Obstacle {
     fn from(check: &Check) -> Self {
         let reason = check.reason().unwrap_or(BlockedReason::Held);
         Self::new(reason, check.to_string())
-    }
-}
-
-impl std::fmt::Display for Check {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} [rule: {}]", self.cause.message, self.rule)
     }
 }

@@ -13,13 +13,19 @@ use ichor_text::count;
 use ichor_text::shell::Command;
 
 /// Whether a machine can take over pods, according to its status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 enum Availability {
+    #[display("available")]
     Available,
+    #[display("tainted")]
     Tainted,
+    #[display("cordoned")]
     Cordoned,
+    #[display("under pressure")]
     UnderPressure,
+    #[display("not Ready")]
     Unhealthy,
+    #[display("status missing or out of date")]
     Unknown,
 }
 
@@ -43,17 +49,6 @@ impl Availability {
             (ConditionStatus::False, Some(SchedulableReason::Cordoned)) => Self::Cordoned,
             (ConditionStatus::False, Some(SchedulableReason::UnderPressure)) => Self::UnderPressure,
             _ => Self::Unknown,
-        }
-    }
-
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Available => "available",
-            Self::Tainted => "tainted",
-            Self::Cordoned => "cordoned",
-            Self::UnderPressure => "under pressure",
-            Self::Unhealthy => "not Ready",
-            Self::Unknown => "status missing or out of date",
         }
     }
 }
@@ -96,11 +91,8 @@ pub fn last_worker(
 ) -> Check {
     let name = target.name_any();
     if target.spec.role != MachineRole::Worker || !target.spec.approved {
-        return Check::proceed(
-            Rule::LastWorker,
-            None,
-            format!("{name} is not an approved worker"),
-        );
+        let message = format!("{name} is not an approved worker");
+        return Check::proceed(Rule::LastWorker, None, message);
     }
     let mut candidates: Vec<_> = remaining(machines, MachineRole::Worker)
         .filter(|m| m.metadata.name != target.metadata.name)
@@ -209,8 +201,7 @@ fn unavailable(machines: &[&TalosMachine]) -> String {
     if machines.is_empty() {
         return String::new();
     }
-    let describe =
-        |m: &&TalosMachine| format!("{} ({})", m.name_any(), Availability::of(m).as_str());
+    let describe = |m: &&TalosMachine| format!("{} ({})", m.name_any(), Availability::of(m));
     let described: Vec<_> = machines.iter().map(describe).collect();
     format!(" Unavailable: {}.", list(&described))
 }

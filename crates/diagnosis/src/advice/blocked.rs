@@ -71,15 +71,13 @@ impl Advisor<'_> {
             Reason::Rejoining => Advice::note(format!(
                 "No action is needed. After {name} rejoins etcd, the agent removes its member again."
             )),
-            Reason::LeaveFailed => Advice::run(
+            Reason::LeaveFailed => Advice::direct(
                 "The agent retries every 30 seconds. To see why etcd refuses:",
                 talosctl(&machine.spec.address, "logs etcd"),
-                "",
             ),
-            Reason::ResetFailed => Advice::run(
+            Reason::ResetFailed => Advice::direct(
                 "The agent retries every 30 seconds. To see why Talos refuses:",
                 talosctl(&machine.spec.address, "logs machined"),
-                "",
             ),
             Reason::ReadsTooSlow => Advice::note("The agent retries every 30 seconds."),
             Reason::OutcomeUnknown if let Some(advice) = self.stop_sender(machine) => advice,
@@ -150,7 +148,7 @@ impl Advisor<'_> {
                 format!("Wipe {name} manually. Or keep it in the cluster as a new machine:"),
                 annotate(machine, names::ACCEPT_REJOIN),
             ),
-            Reason::AwaitingWipe if reset_powers_off(machine) => Advice::note(format!(
+            Reason::AwaitingWipe if machine.intent().is_some_and(|intent| !intent.reboot) => Advice::note(format!(
                 "The reset powers {name} off. Power it on to confirm the wipe or to reuse the machine."
             )),
             Reason::AwaitingWipe => self.run(
@@ -190,9 +188,4 @@ impl Advisor<'_> {
             "{name} will be treated as permanently failed {when}. The removal then continues automatically."
         )))
     }
-}
-
-fn reset_powers_off(machine: &TalosMachine) -> bool {
-    let intent = machine.status.as_ref().and_then(|s| s.intent.as_ref());
-    intent.is_some_and(|intent| !intent.reboot)
 }

@@ -1,7 +1,7 @@
 //! Advice for unhealthy, unreachable and unknown etcd members.
 
 use ichor_api::backup::S3Bucket;
-use ichor_api::cluster::AlarmKind;
+use ichor_api::cluster::{AlarmKind, EtcdMemberStatus};
 use ichor_api::conditions::{
     BlockedReason as Reason, ClusterReason, HEALTHY, JOINED, JOINING, MachineReadyReason as Ready,
     NotJoinedReason,
@@ -78,21 +78,20 @@ impl Advisor<'_> {
         } else if machine.is(JOINING) {
             self.join(machine)
         } else {
-            Advice::run(
+            Advice::direct(
                 format!("{name} is no longer an etcd member. Reboot it to rejoin etcd:"),
                 talosctl(&machine.spec.address, "reboot"),
-                "",
             )
         }
     }
 
+    fn member(&self, machine: &TalosMachine) -> Option<&EtcdMemberStatus> {
+        member_of(machine, self.group.etcd()?)
+    }
+
     /// Whether etcd still lists the member that `machine` had.
     pub(super) fn has_member(&self, machine: &TalosMachine) -> bool {
-        machine.identity().etcd_member_id.is_some()
-            && self
-                .group
-                .etcd()
-                .is_some_and(|etcd| member_of(machine, etcd).is_some())
+        machine.identity().etcd_member_id.is_some() && self.member(machine).is_some()
     }
 
     /// How a machine that responds gets a new etcd member in place of its dead one.
@@ -102,27 +101,20 @@ impl Advisor<'_> {
             return Some(self.maintenance(machine));
         }
         // Only a member that responds has a known database, so its data is readable.
-        if let Some(etcd) = self
-            .group
-            .etcd()
-            .filter(|etcd| etcd.leader.is_some() && etcd.alarms.is_empty())
+        let etcd = self.group.led_etcd()?;
+        if etcd.alarms.is_empty()
             && member_of(machine, etcd)
                 .is_some_and(|member| member.database.is_some() && !member.learner)
         {
             let text = format!(
                 "etcd runs on {name}, but may be cut off from its peers. Check that port 2380 is open between the control planes, in both directions. To read its log:"
             );
-            return Some(Advice::run(text, talosctl(address, "logs etcd"), ""));
+            return Some(Advice::direct(text, talosctl(address, "logs etcd")));
         }
         self.group.cluster?.spec.talos.config_secret_ref.as_ref()?;
-        let etcd = self
-            .group
-            .etcd()
-            .filter(|etcd| etcd.leader.is_some() && etcd.voters >= 3)?;
-        let is_alone = etcd
-            .members
-            .iter()
-            .all(|member| member.healthy != (member.machine.as_deref() == Some(name)));
+        let mut members = etcd.members.iter();
+        let is_alone = etcd.voters >= 3
+            && members.all(|member| member.healthy != (member.machine.as_deref() == Some(name)));
         (is_alone && self.has_member(machine) && machine.ready_reason()? == Ready::EtcdUnhealthy)
             .then(|| {
                 let (fix, command) = if is_from_git(machine) {
@@ -152,14 +144,13 @@ impl Advisor<'_> {
 
     /// Whether `machine` once had an etcd member that the cluster no longer lists.
     pub(super) fn is_former_member(&self, machine: &TalosMachine) -> bool {
-        let etcd = self.group.etcd().filter(|etcd| etcd.leader.is_some());
+        let etcd = self.group.led_etcd();
         machine.identity().etcd_member_id.is_some()
             && etcd.is_some_and(|etcd| member_of(machine, etcd).is_none())
     }
 
     pub(super) fn is_down(&self, machine: &TalosMachine) -> bool {
-        let member = self.group.etcd().and_then(|etcd| member_of(machine, etcd));
-        member.is_some_and(|member| !member.healthy)
+        self.member(machine).is_some_and(|member| !member.healthy)
             || silent(self.group).contains(&name_of(&machine.metadata))
     }
 
@@ -171,15 +162,13 @@ impl Advisor<'_> {
     /// Suggests `repair` first, because it loses no data.
     fn repair_or_restore(&self, repair: Advice) -> Advice {
         let backup = self.group.cluster.and_then(|cluster| {
-            Some((
-                &cluster.spec.backup.as_ref()?.s3,
-                cluster.last_backup()?.key.as_str(),
-            ))
+            let bucket = &cluster.spec.backup.as_ref()?.s3;
+            Some((bucket, cluster.last_backup()?.key.as_str()))
         });
         let text =
             "If quorum cannot be regained, preview a restore. This also saves the surviving data:";
         let restore = restore_command(&self.control_plane_addresses(), backup);
-        Advice::run(text, restore, "").after([repair])
+        Advice::direct(text, restore).after([repair])
     }
 
     /// `target` is the machine to remove or reboot, which needs no repair.
@@ -189,9 +178,7 @@ impl Advisor<'_> {
             return self.multiple_clusters();
         }
         // Without a leader, the alarms are outdated, and none could be disarmed.
-        let alarms = status
-            .filter(|etcd| etcd.leader.is_some())
-            .map_or(&[][..], |etcd| &etcd.alarms);
+        let alarms = group.led_etcd().map_or(&[][..], |etcd| &etcd.alarms);
         if !alarms.is_empty() {
             if alarms.iter().all(|a| a.alarm == AlarmKind::NoSpace) {
                 let members = group
@@ -220,10 +207,9 @@ impl Advisor<'_> {
         };
         down.retain(|name| Some(*name) != target);
         if reason != Reason::EtcdUnhealthy && silent(group).is_empty() {
-            let repair = Advice::run(
+            let repair = Advice::direct(
                 "Every control plane is reachable. Find and fix the failed etcd services:",
                 talosctl(&self.control_plane_addresses().join(","), "service etcd"),
-                "",
             );
             return if reason == Reason::QuorumLost {
                 self.repair_or_restore(repair)
@@ -242,40 +228,35 @@ impl Advisor<'_> {
             [] => "Repair the unhealthy control planes".to_owned(),
             names => format!("Bring {} back online", names.join(" or ")),
         };
-        let is_leaving = |name: &str| {
-            group
-                .machine(name)
-                .is_some_and(TalosMachine::is_being_deleted)
-        };
         match (reason, down.first()) {
-            (Reason::EtcdUnhealthy, Some(first)) if is_leaving(first) => Advice::note(format!(
-                "{repair}, or wait for the removal of {first} to finish."
-            )),
-            (Reason::EtcdUnhealthy, Some(first))
-                if let Some(advice) = group.machine(first).and_then(|m| self.renew_member(m)) =>
-            {
-                advice
-            }
-            (Reason::EtcdUnhealthy, Some(first)) => {
-                let text = format!("{repair}. If {first} has failed permanently");
-                let machine = group.machine(first);
-                let last_resort = match pending(MachineRole::ControlPlane, group) {
-                    Some(new) => self.run(
-                        format!("{text}, replace it:"),
-                        ichor("replace", first).flag("--with", name_of(&new.metadata)),
-                    ),
-                    None => self.run(
-                        format!("{text}, remove it:"),
-                        ichor("remove", first).words("--queue"),
-                    ),
-                };
-                last_resort.after(machine.map(super::inspect))
-            }
+            (Reason::EtcdUnhealthy, Some(first)) => self.unhealthy_member(first, &repair),
             (Reason::QuorumLost, _) => self.repair_or_restore(Advice::note(format!(
                 "{repair}. Removing members does not restore quorum."
             ))),
             _ => Advice::note(format!("{repair}. The agent then continues automatically.")),
         }
+    }
+
+    /// What to do about the etcd member of the machine `name`, if `repair` fails.
+    fn unhealthy_member(&self, name: &str, repair: &str) -> Advice {
+        let machine = self.group.machine(name);
+        if machine.is_some_and(TalosMachine::is_being_deleted) {
+            return Advice::note(format!(
+                "{repair}, or wait for the removal of {name} to finish."
+            ));
+        }
+        if let Some(advice) = machine.and_then(|m| self.renew_member(m)) {
+            return advice;
+        }
+        let (verb, command) = match pending(MachineRole::ControlPlane, self.group) {
+            Some(new) => (
+                "replace",
+                ichor("replace", name).flag("--with", name_of(&new.metadata)),
+            ),
+            None => ("remove", ichor("remove", name).words("--queue")),
+        };
+        let text = format!("{repair}. If {name} has failed permanently, {verb} it:");
+        self.run(text, command).after(machine.map(super::inspect))
     }
 
     /// If an annotation assigns a member to a second machine, neither counts as a voter.
@@ -312,14 +293,8 @@ impl Advisor<'_> {
             "Only if the machine of member {} is permanently gone:",
             gone.id
         );
-        Some(
-            Advice::run(
-                text,
-                talosctl(&peer.spec.address, "etcd remove-member").arg(&gone.id),
-                "",
-            )
-            .risky(),
-        )
+        let remove = talosctl(&peer.spec.address, "etcd remove-member").arg(&gone.id);
+        Some(Advice::direct(text, remove).risky())
     }
 
     pub(super) fn unknown_member(&self) -> Advice {
@@ -331,14 +306,9 @@ impl Advisor<'_> {
                 .declare("Create a TalosMachine for the unknown etcd member")
                 .or(self.remove_unknown_member());
         };
-        let approve = self.approve(machine);
-        let name = name_of(&machine.metadata);
-        Advice {
-            text: format!(
-                "Check whether the etcd member belongs to {name}. {}",
-                approve.text
-            ),
-            ..approve
-        }
+        let (mut advice, name) = (self.approve(machine), name_of(&machine.metadata));
+        let check = format!("Check whether the etcd member belongs to {name}. ");
+        advice.text.insert_str(0, &check);
+        advice
     }
 }

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use ichor_api::conditions::{
-    BlockedReason, CONFIG_APPLIED, ConfigurationReason, JOINING, MachineReadyReason as Ready,
+    BlockedReason, CONFIG_APPLIED, ConfigurationReason, JOINING, JoiningReason,
+    MachineReadyReason as Ready,
 };
 use ichor_api::config_record::HeldReason;
 use ichor_api::machine::EntryState;
 use ichor_api::operation::OperationPhase;
-use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, names};
+use ichor_api::{TalosConfigPatch, TalosMachine, names};
 use ichor_machine_config::boot::{awaits_verdict, reboot_command};
 use ichor_machine_config::on_record;
 use ichor_rules::owners::replaced_member_id;
@@ -73,10 +74,9 @@ impl Advisor<'_> {
                     edit,
                 )
             }
-            Some(Ready::NodeNotReady) if is_patched => Advice::run(
+            Some(Ready::NodeNotReady) if is_patched => Advice::direct(
                 format!("{EDIT_THE_PATCH}. To see the kubelet's log:"),
                 kubelet_log,
-                "",
             ),
             Some(Ready::NodeUnreachable | Ready::EtcdUnhealthy)
                 if machine.is_control_plane() && self.lacks_quorum() =>
@@ -89,17 +89,16 @@ impl Advisor<'_> {
             Some(Ready::NodeUnreachable) => self.run(
                 format!("Check the power and network of {name}. If the machine has failed permanently, remove it:"),
                 ichor("remove", name).words("--queue")).after(Some(inspect(machine))),
-            Some(Ready::NodeNotReady) => Advice::run(
+            Some(Ready::NodeNotReady) => Advice::direct(
                 format!("Read the kubelet's log ({kubelet_log}), or restart the kubelet:"),
                 talosctl(address, "service kubelet restart"),
-                "",
             ).after(self.undo_last_changes(machine)),
             Some(Ready::EtcdUnhealthy) if self.has_multiple_clusters() => self.multiple_clusters(),
             Some(Ready::EtcdUnhealthy) if has_left_etcd(machine) => self.rejoin(machine),
             Some(Ready::StaleEtcdData) => self.rejoin(machine),
             Some(Ready::EtcdUnhealthy) if let Some(advice) = self.renew_member(machine) => advice,
             Some(Ready::EtcdUnhealthy) => {
-                Advice::run("Read the etcd log:", talosctl(address, "logs etcd"), "").or(self.undo_last_changes(machine))
+                Advice::direct("Read the etcd log:", talosctl(address, "logs etcd")).or(self.undo_last_changes(machine))
             }
             Some(Ready::Maintenance) => self.maintenance(machine),
             Some(Ready::DuplicateAddress) => {
@@ -175,10 +174,8 @@ Some(Ready::IdentityMismatch) => self.run(
 
     pub(super) fn maintenance(&self, machine: &TalosMachine) -> Advice {
         let name = name_of(&machine.metadata);
-        let can_configure = self
-            .group
-            .cluster
-            .is_some_and(|c: &TalosCluster| c.spec.talos.config_secret_ref.is_some());
+        let cluster = self.group.cluster;
+        let can_configure = cluster.is_some_and(|c| c.spec.talos.config_secret_ref.is_some());
         let shown = machine.maintenance().map(|m| &m.fingerprint);
         let is_requested =
             machine.spec.join.as_ref() == shown && replaced_member_id(machine).is_some();
@@ -193,18 +190,16 @@ Some(Ready::IdentityMismatch) => self.run(
                 ichor("approve", name).words("--replace-member"),
             );
         }
-        if machine
-            .condition(JOINING)
-            .is_some_and(|c| c.reason == ichor_api::conditions::JoiningReason::NameTaken)
-        {
+        let joining = machine.condition(JOINING);
+        if joining.is_some_and(|c| c.reason == JoiningReason::NameTaken) {
             let text =
                 "If that etcd member has a TalosMachine, remove the machine. To see the members:";
             return self
                 .run(text, Command::new("kubectl ichor status -o wide"))
                 .or(self.remove_unknown_member());
         }
-        if let Some(joining) = machine.condition(JOINING)
-            && joining.reason != ichor_api::conditions::JoiningReason::FingerprintChanged
+        if let Some(joining) = joining
+            && joining.reason != JoiningReason::FingerprintChanged
         {
             return Advice::note(format!("Join status of {name}: {}.", joining.message));
         }
@@ -215,20 +210,18 @@ Some(Ready::IdentityMismatch) => self.run(
             );
         }
         let file = format!("{}.yaml", machine.spec.role.as_str());
-        Advice::run(
+        Advice::direct(
             format!("Apply a machine configuration to {name}:"),
             talosctl(&machine.spec.address, "apply-config --insecure").flag("--file", file),
-            "",
         )
     }
 
     pub(super) fn no_hardware_uuid(&self, machine: &TalosMachine) -> Advice {
         let (name, address) = (name_of(&machine.metadata), &machine.spec.address);
         if machine.status.as_ref().and_then(|s| s.platform.as_deref()) != Some("container") {
-            return Advice::run(
+            return Advice::direct(
                 format!("Assign a hardware UUID so that {name} can be removed:"),
                 talosctl(address, "meta write 0x0f \"$(uuidgen)\""),
-                "",
             );
         }
         let leave = if machine.is_control_plane() {
@@ -427,18 +420,16 @@ Some(ConfigurationReason::Waiting) => {
         } else {
             format!("TalosConfigPatch {}", reverted.join(" or "))
         };
-        if let Some(failure) = machine.boot_failure().filter(|failure| !failure.reverted) {
-            let mut operations = self.group.operations.iter();
-            if failure.operation.is_some()
-                && !operations.any(|o| {
-                    o.metadata.name == failure.operation && o.phase() != OperationPhase::Failed
-                })
-            {
-                return self.run(
-                    "The reboot that reverts the change has failed or was deleted. To repeat it:",
-                    ichor("reboot", name),
-                );
-            }
+        if let Some(failure) = machine.boot_failure().filter(|failure| !failure.reverted)
+            && failure.operation.is_some()
+            && !self.group.operations.iter().any(|o| {
+                o.metadata.name == failure.operation && o.phase() != OperationPhase::Failed
+            })
+        {
+            return self.run(
+                "The reboot that reverts the change has failed or was deleted. To repeat it:",
+                ichor("reboot", name),
+            );
         }
         let only = reverted.first().filter(|_| reverted.len() == 1);
         let undo = only.and_then(|name| undo_patch(self.group.patch(name)?, "", true, &self.here));

@@ -157,15 +157,12 @@ impl Advisor<'_> {
 
     /// Suggests `init` only for the local cluster, because `init` cannot list remote Nodes.
     pub(super) fn declare(&self, text: &str) -> Advice {
-        if self.group.cluster.is_some_and(|c| !c.is_local()) {
-            let add = Command::new(
-                "kubectl ichor add NAME --address ADDRESS --role ROLE --node-name NODE",
-            );
-            return self.run(format!("{text}:"), add.flag("--of", self.group.name));
-        }
-        self.run(
-            format!("{text}:"),
-            Command::new("kubectl ichor init --apply"),
-        )
+        let command = if self.group.cluster.is_some_and(|c| !c.is_local()) {
+            Command::new("kubectl ichor add NAME --address ADDRESS --role ROLE --node-name NODE")
+                .flag("--of", self.group.name)
+        } else {
+            Command::new("kubectl ichor init --apply")
+        };
+        self.run(format!("{text}:"), command)
     }
 }

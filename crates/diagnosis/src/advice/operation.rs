@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::{Advice, Advisor, ichor};
 use crate::Finding;
-use crate::objects::{has_not_recovered, name_of};
+use crate::objects::{has_not_recovered, name_of, paused_entry};
 use crate::operation::{action, reset_machine};
 
 impl Advisor<'_> {
@@ -140,7 +140,6 @@ impl Advisor<'_> {
                 .find(is_broken)
         };
         let can_skip = operation.is_rollout() && operation.entry(name).is_some();
-        let skip = || can_skip.then(|| self.skip(operation, name));
         match remedy {
             Remedy::RepairMachine => {
                 // Pods whose state could not be read are no reason to skip their machine.
@@ -149,12 +148,12 @@ impl Advisor<'_> {
                     pods.is_some_and(|pods| pods.status == ConditionStatus::False)
                 };
                 match machine.filter(|m| is_broken(m) || has_failed_pods(m)) {
-                    Some(_)
+                    Some(machine)
                         if can_skip
-                            && machine.is_some_and(|m| m.found_at().is_none())
+                            && machine.found_at().is_none()
                             && matter.wait.reason != Cause::IdentityMismatch =>
                     {
-                        skip()
+                        Some(self.skip(operation, name))
                     }
                     Some(machine) => Some(self.unready(machine)),
                     None => broken_peer().map(|peer| self.unready(peer)),
@@ -172,18 +171,15 @@ impl Advisor<'_> {
             {
                 Some(self.run("To see how to unblock the drain:", ichor("why", name)))
             }
-            Remedy::UnblockDrain => Some(
-                self.run(
-                    "To see the pods that block the drain:",
-                    Command::new("kubectl ichor plan")
-                        .arg(if operation.is_rollout() {
-                            "reboot".to_owned()
-                        } else {
-                            action(operation)
-                        })
-                        .arg(name),
-                ),
-            ),
+            Remedy::UnblockDrain => {
+                let verb = if operation.is_rollout() {
+                    "reboot".to_owned()
+                } else {
+                    action(operation)
+                };
+                let plan = ichor("plan", &verb).arg(name);
+                Some(self.run("To see the pods that block the drain:", plan))
+            }
             Remedy::StopSender => machines().find_map(|m| self.stop_sender(m)),
             Remedy::BootImage => Some(self.boot_image(name_of(&machine?.metadata))),
             Remedy::CorrectUpgrade => {
@@ -220,10 +216,7 @@ impl Advisor<'_> {
                 .or([cancel, skip]),
             Some(fix) => resume("When the cause is fixed, resume:").after([fix]),
             None => {
-                let failed = operation
-                    .entries()
-                    .iter()
-                    .find(|entry| entry.phase == OperationPhase::Paused && operation.is_rollout());
+                let failed = paused_entry(operation).filter(|_| operation.is_rollout());
                 resume("Fix the cause, then resume:")
                     .or([cancel])
                     .or(failed.map(|entry| self.leave_out(operation, &entry.name)))
@@ -245,11 +238,8 @@ impl Advisor<'_> {
         let delete = Command::new("kubectl delete")
             .object("pod", &sender.pod)
             .words("--force");
-        Some(Advice::run(
-            text,
-            delete,
-            &self.reader.given.named(&sender.namespace),
-        ))
+        let there = self.reader.given.named(&sender.namespace);
+        Some(Advice::run(text, delete, &there))
     }
 
     /// Advice for a machine that has installed an image, and has not booted it.
@@ -264,7 +254,7 @@ impl Advisor<'_> {
             };
             let discard = self.group.machine(machine).filter(is_complete).map(|m| {
 let text = format!("To discard the image, drain the Node of {machine}. Then reboot into the old one:");
-Advice::run(text, super::talosctl(&m.spec.address, "rollback"), "") });
+Advice::direct(text, super::talosctl(&m.spec.address, "rollback")) });
             let text =
                 "To boot the image that was rolled back elsewhere, and risk the same damage:";
             return self.run(text, reboot).risky().after(discard);

@@ -12,11 +12,12 @@ use ichor_rollout::stored::undoes_at_boot;
 use ichor_rollout::workloads::Owner;
 use ichor_text::abridged;
 use ichor_text::shell::Command;
+use itertools::Itertools as _;
 use serde_json::json;
 
 use super::undo::has_image;
 use super::{AUTOMATIC, Advice, Advisor, edit, ichor, revert_patch};
-use crate::objects::name_of;
+use crate::objects::{name_of, node_of};
 use crate::suspects::{Suspects, suspected};
 use crate::{Group, findings};
 
@@ -71,15 +72,13 @@ impl Advisor<'_> {
                 && m.workload_record()
                     .is_some_and(|own| own.talos_target == record.talos_target)
         };
-        let all = self
-            .group
-            .machines
-            .iter()
-            .filter(|m| name_of(&m.metadata) == name || is_exposed(m));
-        let mut all: Vec<_> = all.collect();
-        // The version of etcd's data can block a control plane, and every machine after it.
-        all.sort_by_key(|m| m.is_control_plane());
-        let all: Vec<_> = all.iter().map(|m| name_of(&m.metadata)).collect();
+        let machines = self.group.machines.iter();
+        let all: Vec<_> = machines
+            .filter(|m| name_of(&m.metadata) == name || is_exposed(m))
+            // The version of etcd's data can block a control plane, and every machine after it.
+            .sorted_by_key(|m| m.is_control_plane())
+            .map(|m| name_of(&m.metadata))
+            .collect();
         let rollback = can_roll_back.then(|| self.roll_back(machine, &all));
         let lost = machine.workload_losses();
         let wait = (record.losses.is_empty() && lost.iter().all(|loss| loss.starting))
@@ -178,10 +177,7 @@ impl Advisor<'_> {
     }
 
     pub(super) fn show_pods(&self, machine: &TalosMachine) -> Advice {
-        let selector = format!(
-            "spec.nodeName={}",
-            crate::objects::node_of(machine).unwrap_or_default()
-        );
+        let selector = format!("spec.nodeName={}", node_of(machine).unwrap_or_default());
         let (place, flags) = self.in_managed_cluster();
         let text = format!("To see the pods on {}{place}:", name_of(&machine.metadata));
         Advice::run(

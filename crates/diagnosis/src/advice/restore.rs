@@ -23,20 +23,18 @@ impl Advisor<'_> {
             .filter(|(name, _)| discarded.iter().any(|other| other == name))
             .unzip();
         if names.is_empty() {
-            return Advice::run(
+            return Advice::direct(
                 "Choose the etcd cluster to keep, and power off the machines of the others. After a restore, keep the one on the machines that you restored. To compare the clusters:",
                 talosctl(&self.control_plane_addresses().join(","), "etcd status"),
-                "",
             );
         }
-        Advice::run(
+        Advice::direct(
             format!(
                 "Power off {} now. Each must be wiped before it starts again:",
                 names.join(" and ")
             ),
             // Without --force, Talos would drain the Nodes through the discarded cluster.
             talosctl(&addresses.join(","), "shutdown --force"),
-            "",
         )
     }
 

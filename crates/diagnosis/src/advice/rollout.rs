@@ -2,7 +2,6 @@
 
 use ichor_api::conditions::RolloutReason as Reason;
 use ichor_api::obstacle::{Obstacle, storage_waiver};
-use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_fleet::{Live, Objects, Request};
 use ichor_rollout::Wait;
@@ -142,8 +141,7 @@ impl Advisor<'_> {
         let stored = operation
             .obstacle()
             .filter(|o| o.reason == Reason::MaxUnavailable);
-        let stored = stored.map(|obstacle| obstacle.machines.clone());
-        let mut down = stored.unwrap_or_default();
+        let mut down = stored.map_or_else(Vec::new, |o| o.machines.clone());
         // Earlier releases did not store the machines, and a rollout with one in flight has no obstacle.
         if down.is_empty() {
             let objects = Objects {
@@ -176,10 +174,7 @@ impl Advisor<'_> {
             "If you have fixed the pod, resume:",
             ichor("resume", name_of(&operation.metadata)),
         );
-        let failed = operation
-            .entries()
-            .iter()
-            .find(|entry| entry.phase == OperationPhase::Paused);
+        let failed = objects::paused_entry(operation);
         let Some(machine) = failed.and_then(|entry| self.group.machine(&entry.name)) else {
             return resume;
         };
@@ -201,17 +196,13 @@ impl Advisor<'_> {
         let rollback = self.undo_operation(operation, name);
         let skip = self.leave_out(operation, name);
         let log = self.group.machine(name).filter(|_| skip.risky).map(|m| {
-            Advice::run(
+            Advice::direct(
                 format!("To read the kubelet's log of {name}:"),
                 super::talosctl(&m.spec.address, "logs kubelet"),
-                "",
             )
         });
-        skip.after(
-            rollback
-                .into_iter()
-                .chain(self.if_unreachable(name).or(log)),
-        )
+        let inspect = self.if_unreachable(name).or(log);
+        skip.after(rollback.into_iter().chain(inspect))
     }
 
     pub(super) fn leave_out(&self, operation: &TalosOperation, machine: &str) -> Advice {

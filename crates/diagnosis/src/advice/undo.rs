@@ -64,12 +64,11 @@ impl Advisor<'_> {
     }
 
     pub(super) fn is_rolling_back(&self, machine: &str) -> bool {
-        let mut rollbacks = self
-            .group
-            .operations
-            .iter()
-            .filter(|o| o.spec.rollback.is_some() && !o.phase().is_over());
-        rollbacks.any(|o| o.entry(machine).is_some_and(|entry| !entry.phase.is_over()))
+        self.group.operations.iter().any(|o| {
+            o.spec.rollback.is_some()
+                && !o.phase().is_over()
+                && o.entry(machine).is_some_and(|entry| !entry.phase.is_over())
+        })
     }
 
     /// Advice to undo the upgrade of `machine` or, if that is impossible, to roll back the machines `names`.
@@ -121,11 +120,9 @@ impl Advisor<'_> {
 
     /// Advice to undo the upgrade `operation`, if it has changed the machine `name` and can still reach it.
     pub(super) fn undo_operation(&self, operation: &TalosOperation, name: &str) -> Option<Advice> {
-        operation
-            .spec
-            .upgrade
-            .as_ref()
-            .filter(|_| operation.undoes().is_none())?;
+        if operation.spec.upgrade.is_none() || operation.undoes().is_some() {
+            return None;
+        }
         if let Some(version) = operation.kubernetes_target() {
             operation.entry(name)?.started_at.as_ref()?;
             return Some(self.undo_kubernetes(version)).filter(|undo| undo.command.is_some());
@@ -154,12 +151,10 @@ impl Advisor<'_> {
         let patched = machine
             .condition(CONFIG_APPLIED)
             .map(|own| &own.last_transition_time);
+        let downgrade = version.map(|version| self.undo_kubernetes(version));
         let mut all = [
             (patched, self.revert(machine)),
-            (
-                kubernetes,
-                version.map(|version| self.undo_kubernetes(version)),
-            ),
+            (kubernetes, downgrade),
             (talos, image),
         ];
         all.sort_by_key(|(at, _)| Reverse(*at));

@@ -7,6 +7,7 @@ use ichor_text::abridged;
 use ichor_text::shell::Command;
 use ichor_upgrade::undo::Subject;
 use ichor_upgrade::{Version, needs_install, running};
+use itertools::Itertools as _;
 
 use super::{AUTOMATIC, Advice, Advisor, ichor};
 use crate::objects::name_of;
@@ -126,16 +127,12 @@ impl Advisor<'_> {
         let reverted = Component::ALL
             .into_iter()
             .filter_map(|component| facts.reverted(component));
-        let mut reverted: Vec<_> = reverted.collect();
-        reverted.sort_by_key(|change| std::cmp::Reverse(&change.started_at));
+        let mut reverted = reverted.sorted_by_key(|change| std::cmp::Reverse(&change.started_at));
         let keep = self.run(
             "To keep the machines as they are, raise the version in the spec. To see the versions:",
             ichor("plan upgrade", self.group.name),
         );
-        if let Some(undo) = reverted
-            .iter()
-            .find_map(|own| self.undo(CONDITION, Subject::Change(own)))
-        {
+        if let Some(undo) = reverted.find_map(|c| self.undo(CONDITION, Subject::Change(c))) {
             return Some(undo.or([keep]));
         }
         let undo = self.undo(CONDITION, Subject::Spec)?;

@@ -29,12 +29,11 @@ impl Advisor<'_> {
         let machine = self.group.machine(name);
         match (matter.subject, machine) {
             (_, Some(machine)) if matches!(reason, Reason::Sent | Reason::ComingBack) => {
-                Advice::run(
+                Advice::direct(
                     format!(
                         "{name} has not finished stopping. Power it off, and on again unless you shut it down. To read its log first:"
                     ),
                     talosctl(&machine.spec.address, "dmesg"),
-                    "",
                 )
             }
             (Subject::Operation(operation), _) if reason == Reason::Drain => self.cancel_operation(

@@ -5,6 +5,7 @@ use std::time::Duration;
 use ichor_api::conditions::{CONFIG_APPLIED, JOINED};
 use ichor_api::reason::Reason;
 use ichor_api::{Condition, TalosMachine};
+use itertools::Itertools as _;
 
 use super::machine::is_joining;
 use crate::operation::running_operation;
@@ -73,14 +74,9 @@ fn is_changing(machine: &TalosMachine, group: &Group<'_>) -> bool {
 
 /// Whether etcd's only fault is one member whose machine Ichor is changing.
 fn is_planned_outage(group: &Group<'_>) -> bool {
-    let Some(etcd) = group
-        .etcd()
-        .filter(|etcd| etcd.leader.is_some() && etcd.alarms.is_empty())
-    else {
-        return false;
-    };
-    let mut unhealthy = etcd.members.iter().filter(|member| !member.healthy);
-    let (Some(member), None) = (unhealthy.next(), unhealthy.next()) else {
+    let etcd = group.led_etcd().filter(|etcd| etcd.alarms.is_empty());
+    let members = etcd.into_iter().flat_map(|etcd| &etcd.members);
+    let Ok(member) = members.filter(|member| !member.healthy).exactly_one() else {
         return false;
     };
     let mut machines = group.machines.iter();

@@ -54,35 +54,18 @@ impl Log<'_, '_> {
     }
 
     pub(super) fn overrides(&mut self) {
-        let records = self
-            .group
-            .status()
-            .into_iter()
-            .flat_map(|status| &status.overrides);
+        let status = self.group.status();
+        let records = status.into_iter().flat_map(|status| &status.overrides);
         // An operation has its own record, which names the user.
         for record in records.filter(|record| {
             (record.kind.as_str(), record.verb.as_str()) != (operations::KIND, "create")
         }) {
-            let id = format!(
-                "{}/{}/{}/{}",
-                record.verb,
-                record.kind,
-                record.name,
-                record.time.0.as_second()
-            );
-            let mut change = ChangeRecord::new(
-                id,
-                ChangeType::Override,
-                &record.kind,
-                &record.name,
-                record.time.clone(),
-            );
+            let (verb, kind, name, at) = (&record.verb, &record.kind, &record.name, &record.time);
+            let id = format!("{verb}/{kind}/{name}/{}", at.0.as_second());
+            let mut change = ChangeRecord::new(id, ChangeType::Override, kind, name, at.clone());
             change.user = Some(record.user.clone());
-            change.actions = vec![
-                format!("{} {}", record.verb, abridged(&record.changed, 2))
-                    .trim_end()
-                    .to_owned(),
-            ];
+            let action = format!("{verb} {}", abridged(&record.changed, 2));
+            change.actions = vec![action.trim_end().to_owned()];
             let result = match record.state {
                 OverrideState::Reverted => ChangeResult::Reverted,
                 _ => self
@@ -90,7 +73,7 @@ impl Log<'_, '_> {
                     .result
                     .unwrap_or(ChangeResult::Complete),
             };
-            self.finish(change, result, Some(&record.time));
+            self.finish(change, result, Some(at));
         }
     }
 }

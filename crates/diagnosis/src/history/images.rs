@@ -11,6 +11,7 @@ use ichor_rules::membership::is_member;
 use ichor_upgrade::{Version, needs_install, running};
 
 use super::bound;
+use super::machines::on_machine;
 use crate::Group;
 use crate::objects::name_of;
 
@@ -70,19 +71,13 @@ fn changed(machine: &TalosMachine) -> Option<ChangeRecord> {
         .zip(machine.status.as_ref())?;
     let (name, at) = (name_of(&machine.metadata), &condition.last_transition_time);
     let id = format!("{}/{}", machine.metadata.uid.as_ref()?, at.0.as_second());
-    let mut change = ChangeRecord::new(
-        id,
-        ChangeType::ImageChange,
-        "TalosMachine",
-        name,
-        at.clone(),
-    );
+    let mut change = on_machine(id, ChangeType::ImageChange, name, at);
     change.to.clone_from(&status.talos_version);
     change.from = match ImageReason::of(condition.reason)? {
         ImageReason::VersionChanged => status.previous_talos_version.clone(),
         ImageReason::SchematicChanged => change.to.clone(),
     };
-    (change.machines, change.done, change.total) = (vec![name.to_owned()], 1, 1);
+    change.done = 1;
     (change.finished_at, change.result) = (Some(at.clone()), Some(ChangeResult::Complete));
     let lost = machine.condition(EXTENSIONS_LOST);
     change.cause = lost.map(|lost| Obstacle::new(Reason::ExtensionsLost, &lost.message).on(name));

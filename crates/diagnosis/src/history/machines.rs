@@ -11,7 +11,7 @@ use crate::objects::name_of;
 
 const KIND: &str = "TalosMachine";
 
-fn on_machine(id: String, type_: ChangeType, name: &str, at: &Time) -> ChangeRecord {
+pub(super) fn on_machine(id: String, type_: ChangeType, name: &str, at: &Time) -> ChangeRecord {
     let mut change = ChangeRecord::new(id, type_, KIND, name, at.clone());
     (change.machines, change.total) = (vec![name.to_owned()], 1);
     change

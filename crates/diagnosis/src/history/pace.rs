@@ -3,6 +3,7 @@
 use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
 use ichor_api::reason::Reason;
 use ichor_api::upgrade::Component;
+use itertools::Itertools as _;
 
 use crate::age::seconds_between;
 
@@ -34,11 +35,8 @@ impl Pace {
                 seconds_between(&own.started_at, own.finished_at.as_ref()?.0)
                     .checked_div(own.done.into())
             });
-            let mut each: Vec<_> = each
-                .filter(|seconds| *seconds < SLOWEST)
-                .take(SAMPLES)
-                .collect();
-            each.sort_unstable();
+            let usual = each.filter(|seconds| *seconds < SLOWEST);
+            let each: Vec<_> = usual.take(SAMPLES).sorted().collect();
             each.get(each.len() / 2).copied()
         };
         Self {

@@ -68,14 +68,17 @@ pub fn blocked_by(budget: &PodDisruptionBudget) -> BudgetStatus {
     }
 }
 
+/// Formats a PodDisruptionBudget with its counts.
+pub fn describe_budget(budget: &BudgetStatus) -> String {
+    let (name, allowed) = (&budget.name, count(budget.allowed, "disruption"));
+    let (current, desired) = (budget.current, budget.desired);
+    format!("{name} ({allowed} allowed; {current} healthy, {desired} required)")
+}
+
 /// Whether the PodDisruptionBudget's status reflects its current generation.
 fn is_settled(budget: &PodDisruptionBudget) -> bool {
-    let observed = budget
-        .status
-        .as_ref()
-        .and_then(|s| s.observed_generation)
-        .unwrap_or(0);
-    observed >= budget.metadata.generation.unwrap_or(0)
+    let observed = budget.status.as_ref().and_then(|s| s.observed_generation);
+    observed.unwrap_or(0) >= budget.metadata.generation.unwrap_or(0)
 }
 
 /// Whether the PodDisruptionBudget requires all of its pods.
@@ -165,13 +168,8 @@ fn explain_cause(budget: &PodDisruptionBudget, is_pod_ready: bool, is_rook: bool
     let namespace = budget.metadata.namespace.as_deref().unwrap_or_default();
     let status = budget.status.clone().unwrap_or_default();
     let numbers = blocked_by(budget);
-    let head = format!(
-        "PodDisruptionBudget {namespace}/{} ({} allowed; {} healthy, {} required)",
-        printable(&numbers.name),
-        count(numbers.allowed, "disruption"),
-        numbers.current,
-        numbers.desired
-    );
+    let described = describe_budget(&numbers);
+    let head = format!("PodDisruptionBudget {namespace}/{}", printable(&described));
     // Check this first, because a status that failed to sync is also out of date.
     let failed = status
         .conditions
@@ -187,7 +185,7 @@ fn explain_cause(budget: &PodDisruptionBudget, is_pod_ready: bool, is_rook: bool
     if !is_settled(budget) {
         return format!("{head}, whose status is out of date");
     }
-    if let Some(owner) = budget.metadata.owner_references.iter().flatten().next() {
+    if let Some(owner) = budget.owner_references().first() {
         return format!(
             "{head}, which {} {} manages",
             printable(&owner.kind),

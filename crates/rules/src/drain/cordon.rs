@@ -6,6 +6,7 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 
 use super::budget::never_allows;
+use super::workloads::node_of;
 use super::{budgets_of, controller, is_ready};
 
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
@@ -16,11 +17,8 @@ const SCHEDULER_LAG: SignedDuration = SignedDuration::from_secs(10);
 pub fn cordoned_at(node: &Node) -> Option<Timestamp> {
     node.spec.as_ref()?.unschedulable.filter(|is| *is)?;
     let writes = node.managed_fields().iter().filter_map(|write| {
-        write
-            .fields_v1
-            .as_ref()?
-            .0
-            .pointer("/f:spec/f:unschedulable")?;
+        let fields = &write.fields_v1.as_ref()?.0;
+        fields.pointer("/f:spec/f:unschedulable")?;
         Some(write.time.as_ref()?.0)
     });
     writes.min()
@@ -72,12 +70,11 @@ impl Operator {
 
     /// Whether the operator can release `pod`. `others` are the pods in its namespace.
     pub fn can_release(self, pod: &Pod, others: &[Pod]) -> bool {
-        let node = |pod: &Pod| pod.spec.as_ref().and_then(|spec| spec.node_name.clone());
         let is_successor = |other: &Pod| {
             controller(other) == controller(pod)
                 && role(other) == Some("replica")
                 && is_ready(other)
-                && node(other) != node(pod)
+                && node_of(other) != node_of(pod)
         };
         self != Self::CloudNativePg || others.iter().any(is_successor)
     }
