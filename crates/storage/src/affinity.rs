@@ -40,14 +40,10 @@ impl Here {
 
     /// Leaves out the earlier names under which other machines now run. `name` is the current one.
     pub(crate) fn without_successors(mut self, name: &str, nodes: &[Node]) -> Self {
-        let own = nodes
-            .iter()
-            .find(|node| node.name_any() == name)
-            .and_then(system_uuid);
-        for other in nodes
-            .iter()
-            .filter(|node| is_ready(node) && own.is_some() && system_uuid(node) != own)
-        {
+        let current = nodes.iter().find(|node| node.name_any() == name);
+        let uuid = current.and_then(system_uuid);
+        let is_other = |node: &&Node| is_ready(node) && uuid.is_some() && system_uuid(node) != uuid;
+        for other in nodes.iter().filter(is_other) {
             self.names.remove(&other.name_any());
         }
         self
@@ -150,16 +146,9 @@ pub(crate) fn is_anywhere(volume: &PersistentVolume) -> bool {
 
 /// The names of the `pods` that use the claim, and whether one of them runs on this Node.
 pub(crate) fn use_of(pods: &[Pod], claim: &str, here: &Here) -> (Vec<String>, bool) {
-    let users: Vec<&Pod> = pods
-        .iter()
-        .filter(|pod| claims_of(pod).any(|name| name == claim))
-        .collect();
-    let runs_here = |pod: &&Pod| node_of(pod).is_some_and(|node| here.is(node));
-    (
-        users
-            .iter()
-            .filter_map(|p| p.metadata.name.clone())
-            .collect(),
-        users.iter().any(runs_here),
-    )
+    let uses_claim = |pod: &&Pod| claims_of(pod).any(|name| name == claim);
+    let users = || pods.iter().filter(uses_claim);
+    let names = users().filter_map(|pod| pod.metadata.name.clone());
+    let runs_here = users().filter_map(node_of).any(|node| here.is(node));
+    (names.collect(), runs_here)
 }

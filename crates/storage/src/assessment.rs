@@ -39,14 +39,10 @@ impl Assessment {
 
     /// A volume with a copy on each of `nodes`.
     pub(crate) fn on(name: &str, nodes: Vec<String>) -> Self {
-        let safe = Self::new(
-            name,
-            Answer::Safe,
-            format!("stored on {}", nodes.join(", ")),
-        );
+        let message = format!("stored on {}", nodes.join(", "));
         Self {
             other_copies: nodes,
-            ..safe
+            ..Self::new(name, Answer::Safe, message)
         }
     }
 }

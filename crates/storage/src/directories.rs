@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools as _;
+
 use crate::uses::{PathUse, User};
-use crate::{Answer, Assessment, Kept, Seen};
+use crate::{Answer, Kept, Seen};
 
 /// The directories that are searched, and the entries in them that Talos and Kubernetes recreate.
 pub const SEARCHED: [(&str, &[&str]); 4] = [
@@ -62,7 +64,7 @@ impl Seen {
         if !self.has(&claim.name) {
             self.others.retain(|other| other.name != claim.name);
             let what = format!("hostPath volume with files in {}", claim.path);
-            self.add(Assessment::new(&claim.name, Answer::Lost, what));
+            self.note(&claim.name, Answer::Lost, what);
         }
     }
 
@@ -73,9 +75,8 @@ impl Seen {
             let overlapping = all.filter(|used| used.contains(path) || used.is_within(path));
             overlapping.map(|used| used.name.clone()).collect()
         };
-        let mut pods: Vec<_> = paths.iter().flat_map(|p| writers(User::Pod, p)).collect();
-        pods.sort();
-        pods.dedup();
+        let pods = paths.iter().flat_map(|p| writers(User::Pod, p));
+        let pods: Vec<_> = pods.sorted().dedup().collect();
         let daemons: Option<Vec<_>> = (paths.iter())
             .map(|path| writers(User::DaemonSet, path).pop())
             .collect();
@@ -84,7 +85,7 @@ impl Seen {
         match daemons.as_deref() {
             Some([daemon, ..]) if pods.is_empty() => {
                 let message = format!("a directory that only the Node's daemon {daemon} mounts");
-                self.add(Assessment::new(&name, Answer::NotChecked, message));
+                self.note(&name, Answer::NotChecked, message);
             }
             _ => self.kept.push(Kept {
                 claim: name,
@@ -97,8 +98,7 @@ impl Seen {
 
     /// Notes that the directories of `machine` are unknown, because of `cause`.
     pub fn add_unscanned(&mut self, machine: &str, cause: &str) {
-        let name = format!("{machine}:/var");
-        self.add(Assessment::new(&name, Answer::NotChecked, cause));
+        self.note(&format!("{machine}:/var"), Answer::NotChecked, cause);
     }
 
     fn has(&self, name: &str) -> bool {

@@ -22,6 +22,7 @@ use ichor_rules::evacuation::Evacuation;
 use ichor_rules::verdict::{Check, Rule};
 use ichor_text::shell::Command;
 use ichor_text::{abridged, count, printable};
+use itertools::Itertools as _;
 
 pub use assessment::{Answer, Assessment};
 pub use directories::{SEARCHED, top_directory};
@@ -106,6 +107,10 @@ impl Seen {
         self.kept.push(Kept::new(found.name, found.message, false));
     }
 
+    fn note(&mut self, name: &str, verdict: Answer, message: impl Into<String>) {
+        self.add(Assessment::new(name, verdict, message));
+    }
+
     fn offer(&mut self, evacuation: Evacuation) {
         if !self.evacuations.contains(&evacuation) {
             self.evacuations.push(evacuation);
@@ -116,8 +121,7 @@ impl Seen {
     pub fn add_wiped(&mut self, machine: &str, volumes: &[WipedVolume]) {
         for volume in volumes {
             let name = format!("{machine}:{}", volume.name);
-            let what = volume.cause.describe().to_owned();
-            self.kept.push(Kept::new(name, what, false));
+            self.note(&name, Answer::Lost, volume.cause.describe());
         }
     }
 
@@ -151,9 +155,8 @@ impl Seen {
         let lost = data
             .chain(pools.map(|pool| (&pool.name, &pool.message)))
             .map(|(name, message)| Assessment::new(name, Answer::Lost, message));
-        let mut all: Vec<_> = lost.chain(self.others.iter().cloned()).collect();
-        all.sort_by_key(|volume| volume.verdict);
-        all
+        let all = lost.chain(self.others.iter().cloned());
+        all.sorted_by_key(|volume| volume.verdict).collect()
     }
 
     /// The data whose loss is not covered by `accepted`, the annotation `accept-data-loss`.
@@ -205,11 +208,8 @@ pub fn local_data(machine: &str, seen: &Seen, accepted: &str) -> Check {
         return Check::wait(Rule::LocalData, BlockedReason::LocalData, numbers, message);
     }
     if open.is_empty() {
-        let unchecked = seen
-            .others
-            .iter()
-            .filter(|volume| volume.verdict == Answer::NotChecked)
-            .count();
+        let is_unchecked = |volume: &&Assessment| volume.verdict == Answer::NotChecked;
+        let unchecked = seen.others.iter().filter(is_unchecked).count();
         let message = match seen.kept.len() {
             0 if !seen.unseen.is_empty() => {
                 format!(

@@ -179,18 +179,12 @@ impl Reads<'_> {
                 placement.disks = longhorn::Disks::new(&reported, nodes, here);
                 placement.handles = std::mem::take(&mut self.handles);
                 // A claimed volume whose shards cannot be listed still blocks, because it has no replicas.
-                placement.volumes = self
-                    .list(store, &longhorn::VOLUMES, &[])
-                    .await
-                    .unwrap_or_default();
-                placement
-                    .volumes
-                    .retain(|own| own["spec"]["dataLayout"]["type"] == "sharded");
+                let all = self.list(store, &longhorn::VOLUMES, &[]).await;
+                placement.volumes = all.unwrap_or_default();
+                placement.volumes.retain(longhorn::is_sharded);
                 if !placement.volumes.is_empty() {
-                    placement.shards = self
-                        .list(store, &longhorn::SHARDS, &[])
-                        .await
-                        .unwrap_or_default();
+                    let shards = self.list(store, &longhorn::SHARDS, &[]).await;
+                    placement.shards = shards.unwrap_or_default();
                 }
             }
             Store::Mayastor => {}
@@ -211,8 +205,8 @@ impl Reads<'_> {
             Ok(found) => return Some(found),
             // Ceph can hold buckets without any volume.
             Err(error) if error.is_forbidden() && volumes.is_empty() && store != Store::Ceph => {
-                let denied = Assessment::new(&what, Answer::NotChecked, "permission denied");
-                self.seen.add(denied);
+                self.seen
+                    .note(&what, Answer::NotChecked, "permission denied");
             }
             Err(error) if error.is_forbidden() => self.seen.unseen.push(not_allowed(&what)),
             Err(error) if volumes.is_empty() => {

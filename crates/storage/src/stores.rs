@@ -92,8 +92,7 @@ impl Store {
             return;
         };
         if phase_of(volume) == Some("Released") {
-            seen.others
-                .push(Assessment::new(&kept.claim, Answer::NotChecked, kept.what));
+            seen.note(&kept.claim, Answer::NotChecked, kept.what);
         } else {
             seen.kept.push(kept);
         }
@@ -124,12 +123,9 @@ impl Store {
             }
             Self::Mayastor => {
                 seen.kept.extend(mayastor(volumes, found, here));
-                let own = found
-                    .iter()
-                    .filter(|pool| here.is(text(pool, "/spec/node")));
-                seen.others.extend(own.map(|pool| {
-                    Assessment::new(&full_name(pool), Answer::NotChecked, LEFT_BEHIND)
-                }));
+                for pool in found.iter().filter(|p| here.is(text(p, "/spec/node"))) {
+                    seen.note(&full_name(pool), Answer::NotChecked, LEFT_BEHIND);
+                }
             }
             Self::Longhorn => longhorn::assess_unclaimed(found, placement, here, seen),
         }
@@ -174,7 +170,7 @@ impl Store {
                     "stored in the Mayastor pools of other machines",
                 ),
             };
-            seen.add(Assessment::new(&name, answer, message));
+            seen.note(&name, answer, message);
         }
     }
 }

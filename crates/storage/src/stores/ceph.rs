@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use ichor_k8s::conditions::{has_terminated, pod_condition};
 use ichor_rules::drain::workloads::{is_serving, node_of};
 use ichor_rules::evacuation::Evacuation;
+use itertools::Itertools as _;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -53,19 +54,10 @@ pub(super) fn assess(cluster: &Value, placement: &Placement, here: &Here, seen: 
         copying &= matches!(risk, Risk::Temporary(_));
         let namespace = text(cluster, "/metadata/namespace").to_owned();
         if matches!(risk, Risk::Layout(_)) {
-            let osds: Option<_> = osds
-                .iter()
-                .map(|pod| pod.labels().get("osd")?.parse().ok())
-                .collect();
-            let serving: Vec<_> = other_osds
-                .iter()
-                .filter(|pod| is_serving(pod))
-                .map(|pod| host_of(pod))
-                .collect();
-            if !placement
-                .pools
-                .fit(cluster, BTreeSet::from_iter(&serving).len(), serving.len())
-            {
+            let osds: Option<_> = osds.iter().copied().map(osd_id).collect();
+            let serving = || other_osds.iter().filter(|pod| is_serving(pod));
+            let hosts = serving().unique_by(|pod| host_of(pod)).count();
+            if !placement.pools.fit(cluster, hosts, serving().count()) {
                 seen.offer(Evacuation::Nowhere);
             } else if let Some(osds) = osds {
                 seen.offer(Evacuation::Ceph { namespace, osds });
@@ -135,10 +127,7 @@ fn quorum_risk(cluster: &Value, own: &[&Pod], others: &[&Pod]) -> Option<Risk> {
         });
     }
     uncertainty(cluster, others).or_else(|| {
-        let message = text(
-            cluster["status"]["ceph"]["details"].get("MON_DOWN")?,
-            "/message",
-        );
+        let message = text(check(cluster, "MON_DOWN")?, "/message");
         (explains(own, message) != Some(true)).then(|| {
             Risk::Temporary(format!(
                 "Ceph has a monitor on this machine and could lose quorum until the missing monitor is restored, because it reports MON_DOWN: {message}"
@@ -186,14 +175,9 @@ fn data_risk(cluster: &Value, own: &[&Pod], others: &[&Pod], pools: &Pools) -> O
         if own.iter().chain(failed).any(|pod| node_of(pod).is_some()) {
             causes.push("PG_DEGRADED");
         }
-        let details = &cluster["status"]["ceph"]["details"];
-        causes.retain(|cause| details.get(cause).is_some());
-        causes.extend(
-            errors(cluster)
-                .into_iter()
-                .filter(|check| concerns_data(check)),
-        );
-        let message = text(&details[causes.first()?], "/message");
+        causes.retain(|cause| check(cluster, cause).is_some());
+        causes.extend(data_errors(cluster));
+        let message = check(cluster, causes.first()?).map_or("", |c| text(c, "/message"));
         Some(Risk::Temporary(format!(
             "Ceph has OSDs on this machine and reports {}: {message}",
             causes.join(", ")
@@ -204,57 +188,66 @@ fn data_risk(cluster: &Value, own: &[&Pod], others: &[&Pod], pools: &Pools) -> O
 /// Why some data of `cluster` may have all its copies on one host.
 pub(super) fn fragility(cluster: &Value, osds: &[&Pod], pools: &Pools) -> Option<String> {
     let hosts: BTreeSet<_> = osds.iter().map(|pod| host_of(pod)).collect();
-    let reported = cluster["status"]["ceph"]["details"].get(NO_REDUNDANCY);
+    let reported = check(cluster, NO_REDUNDANCY);
     let alone = (hosts.len() == 1).then(|| "all OSDs are on one Node".to_owned());
     alone
         .or_else(|| pools.risk(cluster))
         .or(reported.map(|_| format!("a pool has one copy ({NO_REDUNDANCY})")))
 }
 
-/// The checks that cause `HEALTH_ERR`, or that state itself if no check explains it.
-pub(super) fn errors(cluster: &Value) -> Vec<&str> {
+/// The health check `name`, if Ceph reports it.
+pub(super) fn check<'c>(cluster: &'c Value, name: &str) -> Option<&'c Value> {
+    cluster["status"]["ceph"]["details"].get(name)
+}
+
+/// The checks that cause `HEALTH_ERR` and concern the data, or that state itself if no check explains it.
+pub(super) fn data_errors(cluster: &Value) -> Vec<&str> {
     const ERROR: &str = "HEALTH_ERR";
     let status = &cluster["status"]["ceph"];
     let checks = status["details"].as_object().into_iter().flatten();
     let errors: Vec<_> = checks
-        .filter(|(_, check)| check["severity"] == ERROR)
+        .filter(|(_, report)| report["severity"] == ERROR)
         .map(|(name, _)| name.as_str())
         .collect();
     match errors[..] {
         // A muted check keeps its severity.
         _ if status["health"] != ERROR => Vec::new(),
         [] => vec![ERROR],
-        _ => errors,
+        _ => errors.into_iter().filter(|e| concerns_data(e)).collect(),
     }
 }
 
 /// Says that Rook delays the rebuild of the OSDs `orphans`, if Ceph reports the flag that Rook sets for that.
 pub(super) fn delayed_rebuild(cluster: &Value, orphans: &[&Pod]) -> Option<String> {
-    let details = &cluster["status"]["ceph"]["details"];
     // Ceph no longer reports an OSD as down once the OSD is marked out.
-    details.get("OSD_FLAGS").and(details.get("OSD_DOWN"))?;
-    let id = |pod: &&Pod| Some(pod.labels().get("osd")?.parse::<u32>().ok()?.to_string());
-    let ids = orphans
-        .iter()
-        .filter_map(id)
-        .reduce(|all, id| format!("{all} {id}"))?;
+    check(cluster, "OSD_FLAGS").and(check(cluster, "OSD_DOWN"))?;
+    let ids = orphans.iter().copied().filter_map(osd_id).join(" ");
+    if ids.is_empty() {
+        return None;
+    }
     Some(format!(
         ". Rook delays the rebuild after the removal of a Node, by default for 30 minutes. If that Node does not return, and every pool fits on the other hosts, start the rebuild with `ceph osd out {ids}` in Rook's toolbox"
     ))
 }
 
+fn osd_id(pod: &Pod) -> Option<u32> {
+    pod.labels().get("osd")?.parse().ok()
+}
+
 /// Outdated keys and a failed manager module do not affect the stored data.
-pub(super) fn concerns_data(error: &str) -> bool {
+fn concerns_data(error: &str) -> bool {
     !error.starts_with("AUTH_INSECURE_") && error != "MGR_MODULE_ERROR"
 }
 
 /// Whether Ceph runs outside the cluster. Only Rook adds a prefix to the names of the drivers.
 pub(super) fn is_external(driver: &str, clusters: &[Value]) -> bool {
     let is_plain = driver.split('.').count() == 4;
-    (is_plain || !clusters.is_empty())
-        && clusters
-            .iter()
-            .all(|c| c["spec"]["external"]["enable"] == true)
+    (is_plain || !clusters.is_empty()) && clusters.iter().all(is_outside)
+}
+
+/// Whether the CephCluster only connects to a Ceph that runs elsewhere.
+pub(super) fn is_outside(cluster: &Value) -> bool {
+    cluster["spec"]["external"]["enable"] == true
 }
 
 /// Whether there is an OSD on the machine or, without one, anywhere.

@@ -45,6 +45,17 @@ pub(super) fn is_healthy(replica: &Value) -> bool {
     !text(replica, "/spec/healthyAt").is_empty() && text(replica, "/spec/failedAt").is_empty()
 }
 
+/// Whether the volume is erasure-coded.
+pub(crate) fn is_sharded(volume: &Value) -> bool {
+    volume["spec"]["dataLayout"]["type"] == "sharded"
+}
+
+/// The disks of Longhorn's Node `host`, by their key.
+fn disks_of(host: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    let disks = host["status"]["diskStatus"].as_object();
+    disks.into_iter().flatten()
+}
+
 /// `healthyAt` is cleared while a replica is rebuilt, and `failedAt` is set while the replica is stale.
 fn has_data(replica: &Value) -> bool {
     !text(replica, "/spec/healthyAt").is_empty() || !text(replica, "/spec/failedAt").is_empty()
@@ -59,11 +70,9 @@ pub(super) fn readiness(status: &Value) -> &Value {
 
 /// The UUIDs of the Ready disks of Longhorn's Node `host`. After a wipe, Longhorn keeps reporting the old UUID.
 pub(super) fn ready_disks(host: &Value) -> impl Iterator<Item = &str> {
-    let disks = host["status"]["diskStatus"].as_object().into_iter();
-    let disks = disks.flat_map(|disks| disks.values());
-    disks
-        .filter(|disk| readiness(disk)["status"] != "False")
-        .map(|disk| text(disk, "/diskUUID"))
+    disks_of(host)
+        .filter(|(_, disk)| readiness(disk)["status"] != "False")
+        .map(|(_, disk)| text(disk, "/diskUUID"))
 }
 
 /// The volumes for which Longhorn blocks the drain of `node`: they have a replica there, and no
@@ -96,10 +105,8 @@ pub async fn drain_blockers(reader: &DirectReader, node: &str) -> Result<Vec<Str
         .map(|replica| text(replica, "/spec/volumeName"))
         .collect();
     for replica in others.into_iter().filter(|replica| is_healthy(replica)) {
-        if nodes
-            .iter()
-            .any(|name| name == text(replica, "/spec/nodeID"))
-        {
+        let host = text(replica, "/spec/nodeID");
+        if nodes.iter().any(|name| name == host) {
             blockers.remove(text(replica, "/spec/volumeName"));
         }
     }
@@ -135,11 +142,7 @@ impl Disks {
             let node = nodes
                 .iter()
                 .find(|node| node.name_any() == name && is_ready(node));
-            for (key, disk) in host["status"]["diskStatus"]
-                .as_object()
-                .into_iter()
-                .flatten()
-            {
+            for (key, disk) in disks_of(host) {
                 match text(disk, "/diskUUID") {
                     "" => {}
                     uuid if here.is(name) => disks.own.extend([uuid.to_owned()]),
@@ -189,27 +192,15 @@ pub(super) fn assess_unclaimed(
     here: &Here,
     seen: &mut Seen,
 ) {
-    let of_replicas = replicas
-        .iter()
-        .map(|own| (text(own, "/spec/volumeName"), own));
-    let all = of_replicas.chain(
-        placement
-            .shards
-            .iter()
-            .map(|own| (text(own, "/spec/shardGroupName"), own)),
-    );
-    let unclaimed = all.filter(|(handle, own)| {
-        !placement.handles.contains(*handle) && own["metadata"]["deletionTimestamp"].is_null()
+    let of_replicas = replicas.iter().map(|r| (text(r, "/spec/volumeName"), r));
+    let shards = placement.shards.iter();
+    let all = of_replicas.chain(shards.map(|s| (text(s, "/spec/shardGroupName"), s)));
+    let unclaimed = all.filter(|(handle, piece)| {
+        !placement.handles.contains(*handle) && piece["metadata"]["deletionTimestamp"].is_null()
     });
-    for (handle, own) in unclaimed.collect::<BTreeMap<_, _>>() {
-        assess(
-            format!("{}/{handle}", text(own, "/metadata/namespace")),
-            handle,
-            replicas,
-            placement,
-            here,
-            seen,
-        );
+    for (handle, piece) in unclaimed.collect::<BTreeMap<_, _>>() {
+        let name = format!("{}/{handle}", text(piece, "/metadata/namespace"));
+        assess(name, handle, replicas, placement, here, seen);
     }
 }
 
@@ -241,13 +232,8 @@ fn assess_shards(
         .iter()
         .find(|own| text(own, "/metadata/name") == handle)?;
     let needed = usize::try_from(volume["spec"]["dataLayout"]["dataChunks"].as_u64()?).ok()?;
-    let (disks, shards) = (
-        &placement.disks,
-        placement
-            .shards
-            .iter()
-            .filter(|own| text(own, "/spec/shardGroupName") == handle),
-    );
+    let (disks, shards) = (&placement.disks, placement.shards.iter());
+    let shards = shards.filter(|shard| text(shard, "/spec/shardGroupName") == handle);
     let (ours, others): (Vec<_>, Vec<_>) = shards.partition(|own| {
         here.is(text(own, "/spec/nodeID")) || disks.own.contains(text(own, "/spec/diskUUID"))
     });
@@ -259,12 +245,8 @@ fn assess_shards(
         .filter_map(|own| disks.usable.get(text(own, "/spec/diskUUID")).cloned())
         .collect();
     match ours.first() {
-        None => seen.others.push(Assessment::new(
-            &claim,
-            Answer::Safe,
-            "no Longhorn shard is on this machine",
-        )),
-        Some(_) if nodes.len() >= needed => seen.others.push(Assessment::on(&claim, nodes)),
+        None => seen.note(&claim, Answer::Safe, "no Longhorn shard is on this machine"),
+        Some(_) if nodes.len() >= needed => seen.add(Assessment::on(&claim, nodes)),
         Some(own) => {
             let copying = others
                 .iter()
@@ -308,8 +290,7 @@ pub(super) fn assess(
         .partition(|(is_healthy, _)| *is_healthy);
     if !healthy.is_empty() {
         let nodes: BTreeSet<_> = healthy.into_iter().map(|(_, node)| node.clone()).collect();
-        seen.others
-            .push(Assessment::on(&claim, Vec::from_iter(nodes)));
+        seen.add(Assessment::on(&claim, Vec::from_iter(nodes)));
     } else if ours.iter().any(|replica| has_data(replica)) {
         seen.offer(evacuation(ours[0], !rebuilding.is_empty(), disks, &[]));
         let what = match rebuilding.first() {
@@ -323,11 +304,8 @@ pub(super) fn assess(
         seen.kept
             .push(Kept::new(claim, what, !rebuilding.is_empty()));
     } else {
-        seen.others.push(Assessment::new(
-            &claim,
-            Answer::Safe,
-            "no Longhorn replica on this machine has data",
-        ));
+        let message = "no Longhorn replica on this machine has data";
+        seen.note(&claim, Answer::Safe, message);
     }
     true
 }

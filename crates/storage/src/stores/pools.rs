@@ -2,6 +2,7 @@
 
 use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
 use ichor_text::count;
+use itertools::Itertools as _;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use serde_json::Value;
 
@@ -69,29 +70,21 @@ impl Pools {
                 1 => "all copies in one failure domain",
                 _ => (pool["failureDomain"] == "osd").then_some("the failure domain osd")?,
             };
-            Some(format!(
-                "{kind} {} has {cause}",
-                text(object, "/metadata/name")
-            ))
+            let name = text(object, "/metadata/name");
+            Some(format!("{kind} {name} has {cause}"))
         });
-        let mut risks: Vec<_> = risks.collect();
-        risks.dedup();
-        risks
-            .first()
-            .map(|_| ichor_text::abridged(&risks, crate::NAMED))
+        let risks: Vec<_> = risks.dedup().collect();
+        (!risks.is_empty()).then(|| ichor_text::abridged(&risks, crate::NAMED))
     }
 
     /// Whether every pool of `cluster` can place all its copies on this many hosts and OSDs.
     pub fn fit(&self, cluster: &Value, hosts: usize, osds: usize) -> bool {
-        osds > 0
-            && self.of(cluster).all(|(.., pool)| {
-                width(pool)
-                    <= if pool["failureDomain"] == "osd" {
-                        osds
-                    } else {
-                        hosts
-                    }
-            })
+        let domains = |pool: &Value| match text(pool, "/failureDomain") {
+            "osd" => osds,
+            _ => hosts,
+        };
+        let mut pools = self.of(cluster);
+        osds > 0 && pools.all(|(.., pool)| width(pool) <= domains(pool))
     }
 
     /// The pools of `cluster` that cannot place all their copies on this many hosts.
@@ -130,9 +123,7 @@ impl Pools {
             let name = super::full_name(object);
             Some(Assessment::new(&name, Answer::NotChecked, message))
         });
-        let mut all: Vec<_> = each.collect();
-        all.dedup_by(|a, b| a.name == b.name);
-        all
+        each.dedup_by(|a, b| a.name == b.name).collect()
     }
 
     /// Why the layout of the pools of `volume`, or else of all data, is unknown.
@@ -162,11 +153,9 @@ impl Pools {
             };
             self.of(cluster).next().is_some() && needed.into_iter().flatten().all(is_declared)
         };
-        (!named
-            .map_or(clusters, std::slice::from_ref)
-            .iter()
-            .all(declares))
-        .then(|| "no Rook object declares how many copies the Ceph pool has".to_owned())
+        let mut candidates = named.map_or(clusters, std::slice::from_ref).iter();
+        (!candidates.all(declares))
+            .then(|| "no Rook object declares how many copies the Ceph pool has".to_owned())
     }
 }
 

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ichor_api::conditions::RolloutReason;
 use ichor_k8s::reader::ReadError;
 use ichor_rules::drain::workloads::is_serving;
+use itertools::Itertools as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
@@ -89,7 +90,7 @@ impl Problem {
     pub fn list(problems: &[&Self]) -> String {
         let causes = problems.iter().map(|p| ichor_text::printable(&p.cause));
         // A cause can contain commas.
-        let listed = causes.take(crate::NAMED).collect::<Vec<_>>().join("; ");
+        let listed = causes.take(crate::NAMED).join("; ");
         match problems.len().saturating_sub(crate::NAMED) {
             0 => listed,
             more => format!("{listed}; and {more} more"),
@@ -142,19 +143,14 @@ impl Recovery {
             .concat();
         let is_outdated = daemons.iter().any(|pod| ceph::has_changed(pod, cluster));
         daemons.retain(|pod| !orphans.contains(pod));
-        self.nodes.extend(
-            daemons
-                .iter()
-                .filter_map(|pod| host_of(pod).map(str::to_owned)),
-        );
-        let (name, status) = (full_name(cluster), &cluster["status"]["ceph"]);
-        let reports = |check: &str| status["details"].get(check).is_some();
+        let hosts = daemons.iter().filter_map(|pod| host_of(pod));
+        self.nodes.extend(hosts.map(str::to_owned));
+        let name = full_name(cluster);
+        let reports = |check: &str| ceph::check(cluster, check).is_some();
         let degraded = CEPH_DEGRADED
             .into_iter()
             .find(|check| reports(check) && (*check != "OSD_DOWN" || orphans.is_empty()));
-        let serious = ceph::errors(cluster)
-            .into_iter()
-            .find(|check| ceph::concerns_data(check));
+        let serious = ceph::data_errors(cluster).into_iter().next();
         let degraded = serious.or(degraded);
         let recovering = |cause| Problem::new(Unrecovered::Degraded, Some(&name), cause);
         let mut problem = if let Some(cause) = ceph::why_unknown(cluster, now) {
@@ -216,18 +212,12 @@ impl Recovery {
                 "Faulted" => Unrecovered::Faulted,
                 _ => Unrecovered::Degraded,
             };
-            let mut problem = Problem::new(
-                state,
-                Some(&name),
-                format!("Mayastor DiskPool {name} is {status}"),
-            );
+            let cause = format!("Mayastor DiskPool {name} is {status}");
+            let mut problem = Problem::new(state, Some(&name), cause);
             // Only a faulted pool is known to serve no replica.
             if state == Unrecovered::Faulted {
-                problem.locate(
-                    pools
-                        .iter()
-                        .map(|p| (text(p, "/spec/node"), pool_status(p) == "Online")),
-                );
+                let copies = pools.iter();
+                problem.locate(copies.map(|p| (text(p, "/spec/node"), pool_status(p) == "Online")));
             }
             self.problems.push(problem);
         }

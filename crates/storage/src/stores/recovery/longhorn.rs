@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{Problem, Recovery, Unrecovered};
 use crate::Warning;
-use crate::stores::longhorn::{is_healthy, readiness, ready_disks};
+use crate::stores::longhorn::{is_healthy, is_sharded, readiness, ready_disks};
 use crate::stores::text;
 
 impl Recovery {
@@ -19,7 +19,6 @@ impl Recovery {
         reported: &[Value],
     ) {
         let hosts = hosts(reported, replicas);
-        let is_sharded = |volume: &Value| volume["spec"]["dataLayout"]["type"] == "sharded";
         if volumes.iter().any(is_sharded) {
             self.nodes.extend(hosts.iter().copied().map(str::to_owned));
         }

@@ -103,10 +103,7 @@ impl Recovery {
                 self.add_longhorn(&all, &volumes, &found, &hosts);
             }
             Store::Ceph => {
-                for cluster in found
-                    .iter()
-                    .filter(|c| c["spec"]["external"]["enable"] != true)
-                {
+                for cluster in found.iter().filter(|c| !ceph::is_outside(c)) {
                     let pods = reader
                         .select(Some(text(cluster, "/metadata/namespace")), trim::pod)
                         .await?;
@@ -119,20 +116,14 @@ impl Recovery {
                     self.add_ceph(cluster, &pods, &orphans, ichor_clock::now());
                     if scope == Scope::Warnings {
                         let pools = Pools::read(reader).await?;
-                        let monitors: BTreeSet<_> = ceph::daemons(cluster, &pods, ceph::MONITOR)
-                            .into_iter()
-                            .map(host_of)
-                            .collect();
-                        if matches!(monitors.len(), 1 | 2) {
-                            self.warnings.insert(Warning::Fragile(
-                                full_name(cluster),
-                                "its monitors run on fewer than three Nodes".to_owned(),
-                            ));
-                        }
-                        self.warnings.extend(
-                            ceph::fragility(cluster, &osds, &pools)
-                                .map(|cause| Warning::Fragile(full_name(cluster), cause)),
-                        );
+                        let monitors = ceph::daemons(cluster, &pods, ceph::MONITOR);
+                        let hosts: BTreeSet<_> = monitors.into_iter().map(host_of).collect();
+                        let few = matches!(hosts.len(), 1 | 2)
+                            .then(|| "its monitors run on fewer than three Nodes".to_owned());
+                        let layout = ceph::fragility(cluster, &osds, &pools);
+                        let fragile = |cause| Warning::Fragile(full_name(cluster), cause);
+                        self.warnings
+                            .extend(few.into_iter().chain(layout).map(fragile));
                         self.warnings
                             .extend(pools.unreadable.map(Warning::Unreadable));
                     }
