@@ -40,13 +40,10 @@ impl File<'_> {
             _ => return None,
         };
         aliases.sort_by_key(|alias| alias.range.start);
-        let (mut edited, mut copied) = (String::new(), 0);
-        for alias in aliases {
-            edited.extend([self.text.get(copied..alias.range.start)?, literal.as_str()]);
-            copied = alias.range.end;
-        }
-        edited.push_str(&self.text[copied..]);
-        verified(edited, &self.values())
+        let edits = aliases
+            .iter()
+            .map(|alias| (alias.range.clone(), literal.clone()));
+        verified(self.edited(edits.collect())?, &self.values())
     }
 
     pub(super) fn is_json(&self) -> bool {
@@ -75,17 +72,12 @@ impl File<'_> {
             };
             (node, rest) = (child, below);
         }
-        let is_json = self.is_json();
         match (rest, &node.kind) {
             ([], Kind::Scalar(_, style)) => {
                 Some(self.scalar(node, *style, value, column, in_flow || on_one_line))
             }
             ([first, below @ ..], Kind::Map { entries, .. }) => {
-                let entry = format!(
-                    "{}: {}",
-                    key(first, is_json),
-                    in_brackets(below, value, is_json)
-                );
+                let entry = self.flow_entry(first, below, value);
                 Some(match entries.last().map(Entry::end) {
                     None => self.replaced(node.range.clone(), &format!("{{{entry}}}")),
                     Some(at) if in_flow => self.replaced(at..at, &format!(", {entry}")),
@@ -98,7 +90,7 @@ impl File<'_> {
             // A null, such as `annotations:` without a value.
             (keys, Kind::Scalar(..)) => {
                 let gap = if node.range.is_empty() { " " } else { "" };
-                let new = format!("{gap}{}", in_brackets(keys, value, is_json));
+                let new = format!("{gap}{}", self.in_brackets(keys, value));
                 Some(self.replaced(node.range.clone(), &new))
             }
             _ => None,
@@ -165,8 +157,7 @@ impl File<'_> {
                 format!("'{}'", text.replace('\'', "''"))
             }
             ScalarStyle::DoubleQuoted => render::json(value),
-            _ if self.is_json() => render::json(value),
-            _ => render::inline(value),
+            _ => self.in_brackets(&[], value),
         };
         if place.is_empty() {
             new.insert(0, ' ');
@@ -182,13 +173,21 @@ impl File<'_> {
         let below = keys.iter().rev().fold(value.clone(), |value, key| {
             Value::Object([((*key).to_owned(), value)].into_iter().collect())
         });
-        let pad = " ".repeat(column);
-        let text = render::manifest(&below);
-        let line = |line: &str| match line {
-            "" => self.end().to_owned(),
-            line => format!("{pad}{line}{}", self.end()),
-        };
-        text.lines().map(line).collect()
+        self.indented(&render::manifest(&below), column)
+    }
+
+    /// Renders `value` nested under `keys`, on one line.
+    fn in_brackets(&self, keys: &[&str], value: &Value) -> String {
+        match keys {
+            [] if self.is_json() => render::json(value),
+            [] => render::inline(value),
+            [first, below @ ..] => format!("{{{}}}", self.flow_entry(first, below, value)),
+        }
+    }
+
+    fn flow_entry(&self, key: &str, below: &[&str], value: &Value) -> String {
+        let key = self.in_brackets(&[], &key.into());
+        format!("{key}: {}", self.in_brackets(below, value))
     }
 
     /// Removes a field, and each enclosing map that becomes empty.
@@ -225,26 +224,5 @@ impl File<'_> {
             return None;
         }
         verified(self.replaced(place, ""), &expected)
-    }
-}
-
-fn key(key: &str, is_json: bool) -> String {
-    let key = Value::String(key.to_owned());
-    if is_json {
-        render::json(&key)
-    } else {
-        render::inline(&key)
-    }
-}
-
-fn in_brackets(keys: &[&str], value: &Value, is_json: bool) -> String {
-    match keys {
-        [] if is_json => render::json(value),
-        [] => render::inline(value),
-        [first, below @ ..] => format!(
-            "{{{}: {}}}",
-            key(first, is_json),
-            in_brackets(below, value, is_json)
-        ),
     }
 }

@@ -116,6 +116,16 @@ impl<'t> File<'t> {
         end.map_or(self.text.len(), |n| from + n + 1)
     }
 
+    /// Moves the lines of `text` to `column`, and gives them the file's line ending.
+    fn indented(&self, text: &str, column: usize) -> String {
+        let pad = " ".repeat(column);
+        let line = |line: &str| match line {
+            "" => self.end().to_owned(),
+            line => format!("{pad}{line}{}", self.end()),
+        };
+        text.lines().map(line).collect()
+    }
+
     /// Inserts `lines` below the line that contains `at`.
     fn inserted(&self, at: usize, lines: &str) -> String {
         let at = self.line_end(at);

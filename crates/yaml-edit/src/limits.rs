@@ -28,26 +28,29 @@ pub enum Error {
 
 /// The size of YAML content with its aliases expanded.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Extent {
+pub struct Extent {
+    /// The length of all keys and values.
     pub bytes: usize,
+    /// The number of keys and values.
     pub values: usize,
+    /// The nesting depth.
     pub depth: usize,
 }
 
 /// Measures a stream of parser events.
 #[derive(Debug, Default)]
-pub(crate) struct Meter {
+pub struct Meter {
     anchors: HashMap<usize, Extent>,
     open: Vec<(usize, Extent)>,
     total: Extent,
 }
 
 impl Meter {
-    /// Adds an event and applies the limits for files. An alias inside its own anchor is
-    /// infinitely deep.
-    pub(super) fn check(&mut self, event: &Event<'_>) -> Result<(), Error> {
-        let one = |bytes, depth| Extent {
-            bytes,
+    /// Adds an event, whose tag counts as `tag_bytes`, and returns the total. `None` for an alias
+    /// inside its own anchor, which is infinitely deep.
+    pub fn add(&mut self, event: &Event<'_>, tag_bytes: usize) -> Option<Extent> {
+        let one = |bytes: usize, depth| Extent {
+            bytes: bytes + tag_bytes,
             values: 1,
             depth,
         };
@@ -57,7 +60,7 @@ impl Meter {
                 self.open.push((*anchor, one(0, 1)));
             }
             Event::SequenceEnd | Event::MappingEnd => {
-                let (anchor, node) = self.open.pop().ok_or(Error::Depth)?;
+                let (anchor, node) = self.open.pop()?;
                 self.complete(anchor, node);
             }
             Event::Scalar(text, _, anchor, _) => {
@@ -65,13 +68,18 @@ impl Meter {
                 self.complete(*anchor, one(text.len(), 0));
             }
             Event::Alias(anchor) => {
-                let node = *self.anchors.get(anchor).ok_or(Error::Depth)?;
+                let node = *self.anchors.get(anchor)?;
                 self.count(node);
                 self.complete(0, node);
             }
             _ => {}
         }
-        match self.total {
+        Some(self.total)
+    }
+
+    /// Adds an event and applies the limits for files.
+    pub(super) fn check(&mut self, event: &Event<'_>) -> Result<(), Error> {
+        match self.add(event, 0).ok_or(Error::Depth)? {
             total if total.depth > DEPTH => Err(Error::Depth),
             total if total.values > VALUES => Err(Error::Values),
             total if total.bytes > SIZE => Err(Error::Size),

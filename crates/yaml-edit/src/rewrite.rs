@@ -43,19 +43,8 @@ impl File<'_> {
             new.as_object().filter(|new| !new.is_empty())?,
         );
         let first = entries.first()?.place.start;
-        let indent = " ".repeat(first - self.line_start(first));
-        let lines = |key: &str, value: &Value| -> String {
-            let text = render(&json!({key: value}));
-            text.lines()
-                .flat_map(|line| {
-                    [
-                        if line.is_empty() { "" } else { indent.as_str() },
-                        line,
-                        self.end(),
-                    ]
-                })
-                .collect()
-        };
+        let column = first - self.line_start(first);
+        let lines = |key: &str, value: &Value| self.indented(&render(&json!({key: value})), column);
         let (mut edits, mut end) = (Vec::new(), first);
         for entry in entries {
             end = self.line_end(entry.end());

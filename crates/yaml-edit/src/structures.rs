@@ -1,5 +1,6 @@
 //! Sets a list or a map by editing only the parts that differ, so that the rest keeps its comments.
 
+use itertools::Itertools as _;
 use serde_json::{Map, Value, json};
 
 use super::layout::{Entry, Kind, Node};
@@ -82,7 +83,7 @@ impl File<'_> {
                 (Some(old), Some(new)) => {
                     let below = self.changes(&entry.value, old, new, false);
                     edits.extend(below.unwrap_or_else(|| {
-                        let lines = self.indented(&json!({key: new}), column);
+                        let lines = self.in_block(&json!({key: new}), column);
                         vec![(start..end, lines.trim_start().to_owned())]
                     }));
                 }
@@ -99,7 +100,7 @@ impl File<'_> {
         }
         for (key, value) in new {
             if old.get(key) != Some(value) && entries.iter().all(|entry| entry.key != *key) {
-                edits.push((end..end, self.indented(&json!({key: value}), column)));
+                edits.push((end..end, self.in_block(&json!({key: value}), column)));
             }
         }
         Some(edits)
@@ -107,7 +108,7 @@ impl File<'_> {
 
     fn block_list(&self, items: &[Node], old: &[Value], new: &[Value]) -> Option<Vec<Edit>> {
         let column = self.text[self.dash_line(items.first()?.range.start)?..].find('-')?;
-        let lines = |item: &Value| self.indented(&json!([item]), column);
+        let lines = |item: &Value| self.in_block(&json!([item]), column);
         let (mut edits, mut rest, mut end) = (Vec::new(), new, None);
         for (index, (node, value)) in items.iter().zip(old).enumerate() {
             let place = self.dash_line(node.range.start)?..self.line_end(node.range.end);
@@ -133,20 +134,15 @@ impl File<'_> {
     }
 
     /// Renders `value` as whole lines in block style.
-    fn indented(&self, value: &Value, column: usize) -> String {
-        let (pad, lines) = (" ".repeat(column), block(value));
-        lines
-            .iter()
-            .flat_map(|line| [pad.as_str(), line.as_str(), self.end()])
-            .collect()
+    fn in_block(&self, value: &Value, column: usize) -> String {
+        self.indented(&block(value).join("\n"), column)
     }
 
     fn flow(&self, value: &Value) -> String {
         match value {
             _ if self.is_json() => render::json(value),
             Value::Array(items) => {
-                let items: Vec<_> = items.iter().map(|item| self.flow(item)).collect();
-                format!("[{}]", items.join(", "))
+                format!("[{}]", items.iter().map(|item| self.flow(item)).join(", "))
             }
             Value::Object(map) => {
                 let entries =
@@ -168,10 +164,8 @@ fn is_edited(old: &Value, new: &Value) -> bool {
 
 /// The rendered keys with their values: maps, then scalars, then lists, which can be long.
 fn ordered(map: &Map<String, Value>) -> impl Iterator<Item = (String, &Value)> {
-    let mut entries: Vec<_> = map.iter().collect();
-    entries.sort_by_key(|(key, value)| (value.is_array(), !value.is_object(), key.as_str()));
-    entries
-        .into_iter()
+    map.iter()
+        .sorted_by_key(|(key, value)| (value.is_array(), !value.is_object(), key.as_str()))
         .map(|(key, value)| (render::inline(&key.as_str().into()), value))
 }
 

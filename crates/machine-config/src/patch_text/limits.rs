@@ -1,9 +1,10 @@
 //! Limits on a patch, checked without expanding its YAML aliases.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 
 use granit_parser::{ErrorKind, Event, Parser};
 use ichor_api::config_patch::PATCH_LIMIT;
+use ichor_yaml_edit::limits::Meter;
 
 /// Deeper than any machine configuration, and shallow enough for every parser's stack.
 pub(super) const DEPTH: usize = 100;
@@ -51,41 +52,16 @@ pub enum Limit {
     Entries,
 }
 
-/// The size of a YAML node, with its aliases expanded.
-#[derive(Clone, Copy, Default)]
-struct Extent {
-    bytes: usize,
-    values: usize,
-    depth: usize,
-    /// Any tag counts, because `!!merge` has several spellings.
-    is_merge_key: bool,
-}
-
-impl Extent {
-    const COLLECTION: Self = Self {
-        bytes: 0,
-        values: 1,
-        depth: 1,
-        is_merge_key: false,
-    };
-
-    fn add(&mut self, child: Self) {
-        self.bytes += child.bytes;
-        self.values += child.values;
-        self.depth = self.depth.max(child.depth + 1);
-    }
-}
-
 /// Checks `text` up to its first syntax error, which the caller's own parser reports.
 pub fn check(text: &str) -> Result<(), Limit> {
     if text.len() > PATCH_LIMIT {
         return Err(Limit::Size);
     }
-    let mut anchors: HashMap<usize, Extent> = HashMap::new();
-    // For each open collection: its anchor, its extent, and how often the parser copies it.
-    let mut open: Vec<(usize, Extent, usize)> = Vec::new();
-    let mut follows_merge_key = false;
-    let (mut total, mut aliases) = (Extent::default(), 0);
+    let mut meter = Meter::default();
+    // For each open collection, how often the parser copies it.
+    let mut open: Vec<usize> = Vec::new();
+    let mut anchored_merge_keys = HashSet::new();
+    let (mut follows_merge_key, mut aliases) = (false, 0);
     let text = text.trim_start_matches('\u{feff}');
     for event in Parser::new_from_str(text) {
         let event = match event {
@@ -98,51 +74,32 @@ pub fn check(text: &str) -> Result<(), Limit> {
         let tag_bytes = event
             .tag()
             .map_or(0, |tag| tag.handle().len() + tag.suffix().len());
-        let mut copies = open.last().map_or(0, |(.., copies)| *copies);
-        let complete = match event {
+        let total = meter.add(&event, tag_bytes).ok_or(Limit::Depth)?;
+        let mut copies = open.last().copied().unwrap_or_default();
+        follows_merge_key = match event {
             Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
-                let collection = Extent {
-                    bytes: tag_bytes,
-                    ..Extent::COLLECTION
-                };
                 copies += usize::from(anchor != 0) + usize::from(follows_merge_key);
-                total.add(collection);
-                open.push((anchor, collection, copies));
-                None
+                open.push(copies);
+                false
             }
             Event::SequenceEnd | Event::MappingEnd => {
-                open.pop().map(|(anchor, node, _)| (anchor, node))
+                open.pop();
+                false
             }
-            Event::Scalar(value, _, anchor, tag) => {
-                let scalar = Extent {
-                    bytes: value.len() + tag_bytes,
-                    values: 1,
-                    depth: 0,
-                    is_merge_key: value == "<<" || tag.is_some(),
-                };
-                total.add(scalar);
-                Some((anchor, scalar))
+            // Any tag counts, because `!!merge` has several spellings.
+            Event::Scalar(value, _, anchor, tag) if value == "<<" || tag.is_some() => {
+                anchored_merge_keys.insert(anchor);
+                true
             }
+            Event::Scalar(..) => false,
             Event::Alias(anchor) => {
                 aliases += 1;
-                // An alias inside its own anchor is infinitely deep.
-                let target = *anchors.get(&anchor).ok_or(Limit::Depth)?;
-                total.add(target);
-                Some((anchor, target))
+                anchored_merge_keys.contains(&anchor)
             }
             _ => continue,
         };
-        follows_merge_key = complete.is_some_and(|(_, node)| node.is_merge_key);
-        let mut depth = open.len();
-        if let Some((anchor, node)) = complete {
-            depth += node.depth;
-            anchors.insert(anchor, node);
-            if let Some((_, parent, _)) = open.last_mut() {
-                parent.add(node);
-            }
-        }
         for (is_exceeded, limit) in [
-            (depth > DEPTH, Limit::Depth),
+            (total.depth > DEPTH, Limit::Depth),
             (copies > NESTING, Limit::Nesting),
             (aliases > ALIASES, Limit::Aliases),
             (total.values > VALUES, Limit::Values),
