@@ -2,7 +2,7 @@
 
 use ichor_machine_config::{Entry, Sensitivity, yaml};
 
-use crate::tree::{Node, Tree as _};
+use crate::tree::Node;
 use crate::variables::Variables;
 
 /// Whether the patch `text`, which sets one entry of the given sensitivity, probably has credentials.

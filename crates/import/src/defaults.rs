@@ -9,7 +9,7 @@ use ichor_machine_config::{Entry, ORDERED_KINDS, yaml};
 
 use crate::identity::has_settings;
 use crate::problem::Problem;
-use crate::tree::{Node, Tree as _, deletion, document, identity, is_header, map, quoted, take};
+use crate::tree::{Node, deletion, document, identity, is_header, map, quoted, take};
 
 /// Fields that mean the same when they are absent, and the images, which upgrades manage.
 const NEVER_DELETED: [&str; 6] = [

@@ -5,7 +5,7 @@ use ichor_machine_config::base::key_paths;
 use ichor_machine_config::schema::LEGACY;
 
 use crate::project::{Project, ROLES, Scope};
-use crate::tree::{Node, Tree as _, identity, is_header, take};
+use crate::tree::{Node, identity, is_header, take};
 
 pub const ADVICE: &str =
     "new machines take these from spec.talos.configSecretRef of the TalosCluster";

@@ -11,7 +11,7 @@ use crate::files::{self, Text};
 use crate::placeholders::{self, Unreplaced};
 use crate::problem::Problem;
 use crate::project::{Content, Project, Scope};
-use crate::tree::{Node, Tree as _};
+use crate::tree::Node;
 use crate::{Error, Options, Stdin, identity, naming, omni, rendered, talhelper, topf, verify};
 
 fn in_file(path: &Path) -> impl Fn(Problem) -> Error {

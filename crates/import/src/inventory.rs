@@ -1,17 +1,18 @@
 //! Collects the versions, installers and machines that the input describes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ichor_api::MachineRole;
 use ichor_text::abridged;
 use ichor_upgrade::kubernetes::image_version;
 use ichor_upgrade::{EMPTY_SCHEMATIC, GENERIC, Installer, Version};
+use itertools::Itertools as _;
 use serde_json::{Value, json};
 
 use crate::manifests::{MACHINE_SET, all_machines};
 use crate::project::{ADDRESS, IMAGE, Project, ROLES, Scope, VERSIONS};
-use crate::tree::{Node, Tree as _, identity};
+use crate::tree::{Node, identity};
 
 /// The kind of a document, and the path of an image in it.
 pub const INSTALLERS: [(&str, &str); 2] = [
@@ -206,13 +207,12 @@ impl Member<'_> {
                 .into_iter();
             targets.all(|target| target.is_empty() || target.ends_with("/0"))
         };
-        let all: BTreeSet<IpAddr> = links
+        let only = links
             .filter(|link| link.at("routes").elements().iter().any(is_default))
             .flat_map(|link| link.at("addresses").scalars())
-            .filter_map(|text| text.split('/').next()?.parse().ok())
-            .collect();
-        let only = all.first().filter(|_| all.len() == 1);
-        host.address.clone().or(only.map(IpAddr::to_string))
+            .filter_map(|text| text.split('/').next()?.parse::<IpAddr>().ok())
+            .all_equal_value();
+        host.address.clone().or(only.ok().map(|ip| ip.to_string()))
     }
 }
 
@@ -264,16 +264,12 @@ pub fn collect(
         .map(|member| image_version(member.last(KUBELETS)?));
     let (talos, pins) = talos_versions(&members, &images, listed.talos.as_ref());
     let kubernetes = agreed(kubelets, listed.kubernetes.as_ref());
-    gaps.extend(
-        talos
-            .is_none()
-            .then_some(Gap::Version("Talos", "spec.talos.version")),
-    );
-    gaps.extend(
-        kubernetes
-            .is_none()
-            .then_some(Gap::Version("Kubernetes", "spec.kubernetes.version")),
-    );
+    if talos.is_none() {
+        gaps.push(Gap::Version("Talos", "spec.talos.version"));
+    }
+    if kubernetes.is_none() {
+        gaps.push(Gap::Version("Kubernetes", "spec.kubernetes.version"));
+    }
     let entries = images.iter().map(|image| {
         image
             .entry()
@@ -363,10 +359,8 @@ fn agreed(
     versions: impl Iterator<Item = Option<Version>>,
     default: Option<&Version>,
 ) -> Option<Version> {
-    let mut all: BTreeSet<_> = versions
-        .filter_map(|version| version.or(default.cloned()))
-        .collect();
-    all.pop_first().filter(|_| all.is_empty())
+    let mut known = versions.filter_map(|version| version.or(default.cloned()));
+    known.all_equal_value().ok()
 }
 
 /// The cluster's Talos version, and a pin for each other version that named workers have.

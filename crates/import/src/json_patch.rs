@@ -4,7 +4,7 @@ use ichor_api::MachineRole;
 
 use crate::defaults::Defaults;
 use crate::problem::Problem;
-use crate::tree::{Node, Tree as _, deletion};
+use crate::tree::{Node, deletion};
 
 /// Adds `operation` to the strategic merge patch `patch`. `earlier` holds the documents of the
 /// patches that the same machines receive first.
@@ -37,11 +37,7 @@ pub fn convert(operation: &Node, patch: &mut Node, earlier: &[&Node]) -> Result<
         }
     };
     let replaces = !appends && *value != deletion && !matches!(value, Node::Scalar { .. });
-    let sets_path = |document: &&Node| {
-        keys.iter()
-            .try_fold(*document, |node, key| node.get(key))
-            .is_some()
-    };
+    let sets_path = |document: &&Node| document.follow(&keys).is_some();
     if replaces && !value.is_blank() && earlier.iter().any(sets_path) {
         return Err(Problem::Operation(
             "it replaces a list or map that an earlier patch sets",

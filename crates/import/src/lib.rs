@@ -278,24 +278,22 @@ impl Conversion<'_> {
                 None => Error::Mismatch(changes),
             });
         }
+        let source = |patch: &Imported| {
+            let is_secret = project.variables.is_secret(&patch.origin);
+            let origin = if is_secret {
+                &patch.name
+            } else {
+                &patch.origin
+            };
+            naming::source(origin, project.main.as_deref())
+        };
         Ok(Manifests {
             secrets: patches.iter().filter_map(Imported::secret).collect(),
             patches: patches
                 .iter()
                 .map(|patch| patch.manifest(&cluster))
                 .collect(),
-            sources: patches
-                .iter()
-                .map(|patch| {
-                    let is_secret = project.variables.is_secret(&patch.origin);
-                    let origin = if is_secret {
-                        &patch.name
-                    } else {
-                        &patch.origin
-                    };
-                    naming::source(origin, project.main.as_deref())
-                })
-                .collect(),
+            sources: patches.iter().map(source).collect(),
             inventory,
             checked: reference.map(|_| project.configurations.len()),
             bases: project.bases,

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use itertools::Itertools as _;
 use sha2::{Digest as _, Sha256};
 
 use crate::project::{Project, Scope};
-use crate::tree::{Node, Tree as _, identity};
+use crate::tree::{Node, find, identity};
 
 /// Converts a file name, title or camel-case identifier to a part of an object name.
 pub fn slug(text: &str) -> String {
@@ -17,10 +18,9 @@ pub fn slug(text: &str) -> String {
         }
         spaced.push(c);
     }
-    let words = spaced
-        .split(|c: char| !c.is_ascii_alphanumeric())
-        .filter(|word| !word.is_empty());
-    words.collect::<Vec<_>>().join("-").to_ascii_lowercase()
+    let words = spaced.split(|c: char| !c.is_ascii_alphanumeric());
+    let mut words = words.filter(|word| !word.is_empty());
+    words.join("-").to_ascii_lowercase()
 }
 
 /// Tells the patches of the file at `path` from those of another file with its name. The result is the
@@ -41,11 +41,7 @@ pub fn digest(path: &Path, text: &str) -> String {
 
 /// The name of the TalosCluster for a Talos cluster name.
 pub fn cluster(name: &str) -> String {
-    name.to_lowercase()
-        .split('.')
-        .map(slug)
-        .collect::<Vec<_>>()
-        .join(".")
+    name.to_lowercase().split('.').map(slug).join(".")
 }
 
 /// Names the file or field `origin` for a comment. `main` is the tool's main file.
@@ -109,14 +105,12 @@ pub fn machines(project: &mut Project, rename: &[(String, String)]) -> BTreeMap<
             |source| matches!(&source.scope, Scope::Hosts(_, hosts) if hosts.contains(host)),
         );
         let own: Vec<&Node> = own.flat_map(|source| &source.content.documents).collect();
-        let configured = own.iter().copied().rev().find_map(|document| {
-            let path = if identity(document).0 == "HostnameConfig" {
-                "hostname"
-            } else {
-                "machine.network.hostname"
-            };
-            document.at(path).text()
-        });
+        let latest = own.iter().copied().rev();
+        let configured = find(
+            latest,
+            "machine.network.hostname",
+            ("HostnameConfig", "hostname"),
+        );
         let presumed = presumed_name(project, host);
         let Some(name) = configured.or(presumed) else {
             continue;

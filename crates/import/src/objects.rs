@@ -20,6 +20,11 @@ pub fn title(object: &Value) -> String {
     parts.join(" ")
 }
 
+/// The name of a manifest.
+pub fn name_of(object: &Value) -> &str {
+    object["metadata"]["name"].as_str().unwrap_or_default()
+}
+
 fn invalid(object: &Value, field: &str, problem: &str) -> InvalidObject {
     InvalidObject {
         object: title(object),
@@ -30,7 +35,7 @@ fn invalid(object: &Value, field: &str, problem: &str) -> InvalidObject {
 
 /// Decodes a manifest that has a valid name.
 pub fn decode<T: DeserializeOwned>(object: &Value) -> Result<T, InvalidObject> {
-    let name = object["metadata"]["name"].as_str().unwrap_or_default();
+    let name = name_of(object);
     let is_name = name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name
             .chars()

@@ -10,7 +10,7 @@ use crate::files;
 use crate::inventory::{Host, Image};
 use crate::problem::Problem;
 use crate::project::{Content, Project, Scope};
-use crate::tree::{Node, Tree as _, identity, map, reencode};
+use crate::tree::{Node, identity, map, reencode};
 
 const KINDS: [&str; 4] = ["Cluster", "ControlPlane", "Workers", "Machine"];
 
@@ -112,19 +112,16 @@ pub fn read(project: &mut Project, folder: &Path, mut documents: Vec<Node>) -> R
                 .text()
                 .or(patch.at("annotations.name").text());
             let name = name.map_or_else(|| files::stem(file), str::to_owned);
-            if patch.at("file").is_blank() {
-                project.add(
-                    &name,
-                    format!("{origin} patches[{index}]"),
-                    scope.clone(),
-                    inline(patch.at("inline").clone()),
-                );
+            let (source, content) = if patch.at("file").is_blank() {
+                let content = inline(patch.at("inline").clone());
+                (format!("{origin} patches[{index}]"), content)
             } else {
                 // Omni documents these paths as relative to the working directory.
                 let beside = folder.join(file);
                 let content = project.read(if beside.exists() { &beside } else { file });
-                project.add(&name, file.display(), scope.clone(), content);
-            }
+                (file.display().to_string(), content)
+            };
+            project.add(&name, source, scope.clone(), content);
         }
     }
     Ok(())

@@ -5,7 +5,7 @@ use ichor_machine_config::yaml;
 
 use crate::problem::Problem;
 use crate::project::{Project, Source};
-use crate::tree::{Node, Tree as _};
+use crate::tree::Node;
 
 /// The URL schemes with which secret managers refer to a value.
 const SCHEMES: [&str; 14] = [
@@ -44,6 +44,11 @@ enum Placeholder {
     EmbeddedReference,
 }
 
+/// Whether `text` contains one of `marks`.
+pub fn contains_any(text: &str, marks: &[&str]) -> bool {
+    marks.iter().any(|mark| text.contains(mark))
+}
+
 /// Whether `text` refers to a secret store, as in `ref+vault://path`.
 pub fn has_vals_reference(text: &str) -> bool {
     text.split("ref+").skip(1).any(|rest| {
@@ -60,9 +65,7 @@ pub fn has_reference(text: &str) -> bool {
     });
     has_scheme
         || has_vals_reference(text)
-        || ["ENC[", "<path:", "$ANSIBLE_VAULT;"]
-            .iter()
-            .any(|mark| text.contains(mark))
+        || contains_any(text, &["ENC[", "<path:", "$ANSIBLE_VAULT;"])
 }
 
 fn classify(text: &str) -> impl Iterator<Item = Placeholder> {
@@ -71,9 +74,7 @@ fn classify(text: &str) -> impl Iterator<Item = Placeholder> {
     } else {
         Placeholder::Reference
     };
-    let is_template = ["{{", "{%", "%{ ", "%{~"]
-        .iter()
-        .any(|mark| text.contains(mark));
+    let is_template = contains_any(text, &["{{", "{%", "%{ ", "%{~"]);
     [
         has_reference(text).then_some(reference),
         is_template.then_some(Placeholder::Template),
@@ -91,11 +92,8 @@ fn find(node: &Node, path: &str, found: &mut Vec<(String, Placeholder)>) {
     }
     for (key, value) in node.members() {
         found.extend(classify(key).map(|kind| (path.to_owned(), kind)));
-        find(
-            value,
-            format!("{path}.{key}").trim_start_matches('.'),
-            found,
-        );
+        let path = format!("{path}.{key}");
+        find(value, path.trim_start_matches('.'), found);
     }
 }
 
@@ -159,11 +157,7 @@ pub fn parse(text: &str) -> Result<Vec<Node>, Problem> {
         let has_variable = (1..)
             .zip(text.lines())
             .any(|(number, text)| number == line && text.contains("${"));
-        if has_variable
-            || ["{{", "{%", "{#", "%{"]
-                .iter()
-                .any(|mark| text.contains(mark))
-        {
+        if has_variable || contains_any(text, &["{{", "{%", "{#", "%{"]) {
             Problem::Unrendered(line)
         } else {
             error.into()

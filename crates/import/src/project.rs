@@ -11,7 +11,7 @@ use crate::Env;
 use crate::inventory::Listed;
 use crate::placeholders::{self, Unreplaced};
 use crate::problem::Problem;
-use crate::tree::{Node, Tree as _, reencode};
+use crate::tree::{Node, reencode};
 use crate::variables::Variables;
 use crate::verify::Configuration;
 use crate::{files, identity, json_patch};

@@ -16,9 +16,8 @@ use ichor_machine_config::{
 use ichor_upgrade::Version;
 use serde_json::Value;
 
-use crate::objects::{self, InvalidObject, decode, decode_patch};
+use crate::objects::{self, InvalidObject, decode, decode_patch, name_of};
 use crate::problem::Problem;
-use crate::tree::Tree as _;
 use crate::verify::InMemory;
 use crate::{BaseAudit, Env, files, identity};
 
@@ -182,18 +181,12 @@ pub fn render(objects: &[Value], base: &Path, env: &Env) -> Result<Rendered> {
         unused.retain(|said| !said.reaches(&machine));
         let [own_files @ .., role_file] = machine.join_secret_keys();
         let own_file = own_files.into_iter().find(|file| base.join(file).exists());
-        let text = read_base(
-            base.join(own_file.as_ref().unwrap_or(&role_file)),
-            &machine,
-            env,
-        )?;
+        let path = base.join(own_file.as_ref().unwrap_or(&role_file));
+        let text = read_base(path, &machine, env)?;
         bases.push((machine.clone(), text.clone(), own_file));
         let (text, labels) = merge(text, &machine, &patches, Some(&talos))?;
-        if machine
-            .spec
-            .node_name
-            .as_ref()
-            .is_some_and(|node| !has_host_name(&text, node))
+        if let Some(node) = &machine.spec.node_name
+            && !has_host_name(&text, node)
         {
             unnamed.insert(name.clone());
         }
@@ -227,10 +220,6 @@ fn has_host_name(text: &str, node: &str) -> bool {
         .iter()
         .flat_map(|own| ["machine.network.hostname", "hostname"].map(|path| own.at(path).string()));
     names.any(|name| name == node || name.split('.').next() == Some(node))
-}
-
-fn name_of(object: &Value) -> &str {
-    object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
 /// Refuses a misspelled kind, which could be a patch.
@@ -282,13 +271,11 @@ fn of_kind<T>(
     kind: &str,
     decode: fn(&Value) -> std::result::Result<T, InvalidObject>,
 ) -> Result<Vec<T>> {
-    let (mut all, mut names) = (Vec::new(), Vec::new());
+    let (mut all, mut names) = (Vec::new(), BTreeSet::new());
     for object in objects.iter().filter(|object| object["kind"] == kind) {
-        let name = name_of(object);
-        if names.contains(&name) {
+        if !names.insert(name_of(object)) {
             return Err(RenderError::Duplicate(objects::title(object)));
         }
-        names.push(name);
         all.push(decode(object)?);
     }
     Ok(all)

@@ -11,6 +11,7 @@ use ichor_api::MachineRole;
 use ichor_api::config_patch::PATCH_LIMIT;
 use ichor_machine_config::patch_text::{PatchError, limits::Limit};
 use ichor_machine_config::{Class, Entry, ORDERED_KINDS, Sensitivity, patch, risk, yaml};
+use itertools::Itertools as _;
 
 pub use self::load::is_resource;
 use crate::credentials::looks_random;
@@ -19,7 +20,7 @@ use crate::inventory::{Host, INSTALLERS, Image};
 use crate::manifests::KUBERNETES_IMAGES;
 use crate::problem::Problem;
 use crate::project::{IMAGE, Project, ROLES, Scope};
-use crate::tree::{Node, Tree as _, identity, is_header, map, take};
+use crate::tree::{Node, find, identity, is_header, map, take};
 use crate::verify::Configuration;
 use crate::{Stdin, identity as keys};
 
@@ -79,12 +80,8 @@ pub fn read(
         if !project.hosts.insert(configuration.stem.clone()) {
             return Err(Problem::Expected("only one configuration for each machine"));
         }
-        let name = find(
-            &configuration.documents,
-            "cluster.clusterName",
-            "KubeClusterConfig",
-            "clusterName",
-        );
+        let in_document = ("KubeClusterConfig", "clusterName");
+        let name = find(&configuration.documents, "cluster.clusterName", in_document);
         if let Some(name) = name
             && project.cluster.get_or_insert_with(|| name.to_owned()) != name
         {
@@ -121,11 +118,11 @@ pub fn read(
 }
 
 fn endpoint(configuration: &Configuration) -> Option<&str> {
+    let path = "cluster.controlPlane.endpoint";
     find(
         &configuration.documents,
-        "cluster.controlPlane.endpoint",
-        "KubeClusterConfig",
-        "endpoint",
+        path,
+        ("KubeClusterConfig", "endpoint"),
     )
 }
 
@@ -134,19 +131,6 @@ fn issuer(configuration: &Configuration) -> Option<&str> {
         .documents
         .iter()
         .find_map(|own| own.at("issuer.issuerURL").text())
-}
-
-/// A value that is at `path` in the main document, or in `field` of a Talos 1.14 document.
-fn find<'a>(documents: &'a [Node], path: &str, kind: &str, field: &str) -> Option<&'a str> {
-    documents.iter().find_map(|document| {
-        document
-            .at(if identity(document).0 == kind {
-                field
-            } else {
-                path
-            })
-            .text()
-    })
 }
 
 /// The documents without identity, keys, installer and defaults.
@@ -248,11 +232,7 @@ fn title(piece: &Node) -> String {
     match (identity(piece), piece.members()) {
         (("", _), [(section, content)]) => {
             let fields = content.members().iter().map(|(field, _)| field.as_str());
-            [section.as_str()]
-                .into_iter()
-                .chain(fields)
-                .collect::<Vec<_>>()
-                .join(".")
+            std::iter::once(section.as_str()).chain(fields).join(".")
         }
         ((kind, name), _) => ichor_machine_config::title(kind, name),
     }
@@ -278,11 +258,9 @@ fn pieces(document: &Node) -> Vec<Node> {
                     all.push(single(section, content.clone()));
                 }
                 for (field, value) in content.members() {
-                    all.extend(
-                        chunks(value)
-                            .into_iter()
-                            .map(|chunk| single(section, single(field, chunk))),
-                    );
+                    for chunk in chunks(value) {
+                        all.push(single(section, single(field, chunk)));
+                    }
                 }
             }
             all
@@ -315,11 +293,8 @@ fn groups(machines: &[Machine]) -> Vec<(&'static str, Scope, Vec<&Setting>)> {
     let mut placed = HashSet::new();
     for machine in machines {
         let role = index(machine);
-        groups.push((
-            "machine",
-            Scope::host(machine.role, &machine.host),
-            Vec::new(),
-        ));
+        let scope = Scope::host(machine.role, &machine.host);
+        groups.push(("machine", scope, Vec::new()));
         for setting in &machine.settings {
             let count = counts[setting];
             let group = if count == sizes && !sizes.contains(&0) {
@@ -386,21 +361,16 @@ fn combine(settings: &[&Setting]) -> Result<Vec<Vec<Node>>, Problem> {
         for document in yaml::parse(&setting.text)? {
             let (kind, name) = identity(&document);
             // Documents of one kind keep their order, which matters for authorizers.
-            let key = (
-                kind.to_owned(),
-                name.to_owned(),
-                document.get("$patch").is_some(),
-            );
+            let is_deleted = document.get("$patch").is_some();
+            let key = (kind.to_owned(), name.to_owned(), is_deleted);
             let index = names
                 .iter()
                 .position(|known| *known == key)
                 .unwrap_or(names.len());
             names.push(key);
             if let Some(patch) = patches.last_mut() {
-                join(
-                    patch.entry((kind.to_owned(), index)).or_insert(Node::Null),
-                    &document,
-                );
+                let joined = patch.entry((kind.to_owned(), index)).or_insert(Node::Null);
+                join(joined, &document);
             }
         }
     }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use sha2::{Digest as _, Sha256};
 
-use crate::tree::{Node, Tree as _};
+use crate::tree::Node;
 
 /// `None` for a schematic with more than kernel arguments, extensions and an overlay without
 /// options, because its canonical form is not known.

@@ -15,7 +15,7 @@ use self::fields::Patch;
 use crate::inventory::Host;
 use crate::problem::Problem;
 use crate::project::{Content, Project, ROLES, Scope};
-use crate::tree::{Node, Tree as _, identity, quoted, reencode};
+use crate::tree::{Node, identity, quoted, reencode};
 use crate::{files, template};
 
 /// The files from which talhelper loads variables by default. Later files take precedence.
@@ -232,13 +232,8 @@ impl Reader<'_> {
         if overriding.is_empty() {
             Scope::Role(role)
         } else {
-            Scope::Hosts(
-                role,
-                others
-                    .into_iter()
-                    .map(|node| host(node).to_owned())
-                    .collect(),
-            )
+            let hosts = others.into_iter().map(|node| host(node).to_owned());
+            Scope::Hosts(role, hosts.collect())
         }
     }
 
@@ -270,13 +265,12 @@ impl Reader<'_> {
                 } else {
                     ["cluster.inlineManifests", "name", "contents"]
                 };
-                let result = self.include(item, layout, scope);
-                result
-                    .map_err(|problem| {
-                        self.project
-                            .omit(format!("{field}[{}]", item.at(key).string()), problem);
-                    })
-                    .is_ok()
+                let Err(problem) = self.include(item, layout, scope) else {
+                    return true;
+                };
+                let origin = format!("{field}[{}]", item.at(key).string());
+                self.project.omit(origin, problem);
+                false
             }),
             _ => {}
         }
@@ -346,20 +340,12 @@ impl Reader<'_> {
         let config = self.config;
         for role in ROLES {
             let scope = self.inheritors(role, field);
-            self.patches(
-                &format!("{}.", section(role)),
-                field,
-                config.at(section(role)),
-                &scope,
-            );
+            let prefix = format!("{}.", section(role));
+            self.patches(&prefix, field, config.at(section(role)), &scope);
         }
         for node in config.at("nodes").elements() {
-            self.patches(
-                &format!("nodes[{}].", host(node)),
-                field,
-                node,
-                &Scope::host(role_of(node), host(node)),
-            );
+            let scope = Scope::host(role_of(node), host(node));
+            self.patches(&format!("nodes[{}].", host(node)), field, node, &scope);
         }
     }
 
@@ -404,10 +390,7 @@ impl Reader<'_> {
 
     /// talhelper's template data is the Go value of the whole configuration, which is not available.
     fn parse(&mut self, text: &str) -> Result<Vec<Node>, Problem> {
-        Ok(yaml::parse(&template::render(
-            text,
-            &Node::Null,
-            &mut self.project.variables,
-        )?)?)
+        let rendered = template::render(text, &Node::Null, &mut self.project.variables)?;
+        Ok(yaml::parse(&rendered)?)
     }
 }

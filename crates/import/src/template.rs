@@ -10,7 +10,7 @@ use ichor_api::config_patch::PATCH_LIMIT;
 use self::functions::{is_truthy, print};
 use self::syntax::{Keyword, Operand, Part, Pipeline};
 use crate::placeholders::has_reference;
-use crate::tree::{Node, Tree as _, plain, quoted};
+use crate::tree::{Node, plain, quoted};
 use crate::variables::Variables;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -55,13 +55,7 @@ pub fn render(text: &str, data: &Node, variables: &mut Variables) -> Result<Stri
 /// A loop that assigns to a variable can double its size or deepen it in each round.
 fn is_too_large(value: &Node) -> bool {
     fn size(node: &Node, depth: usize) -> Option<usize> {
-        let items = node.elements().iter().map(|item| ("", item));
-        let fields = node
-            .members()
-            .iter()
-            .map(|(key, item)| (key.as_str(), item));
-        items
-            .chain(fields)
+        node.children()
             .try_fold(1 + node.string().len(), |sum, (key, item)| {
                 Some(sum + key.len() + size(item, depth.checked_sub(1)?)?)
             })
@@ -214,11 +208,8 @@ impl Renderer<'_> {
             Operand::Function(name) => self.call(name, &[], None, dot),
             Operand::Group(pipeline, path) => {
                 let value = self.evaluate(pipeline, dot)?;
-                let field = path
-                    .split('.')
-                    .skip(1)
-                    .try_fold(&value, |node, key| node.get(key));
-                field
+                value
+                    .follow(path.split('.').skip(1))
                     .cloned()
                     .ok_or_else(|| TemplateError::Missing(path.clone()))
             }
@@ -228,11 +219,8 @@ impl Renderer<'_> {
                 let start = local
                     .map(|(_, value)| value)
                     .or(variable.is_empty().then_some(dot));
-                let value = start.and_then(|start| {
-                    keys.split_terminator('.')
-                        .try_fold(start, |node, key| node.get(key))
-                });
-                value
+                start
+                    .and_then(|start| start.follow(keys.split_terminator('.')))
                     .cloned()
                     .ok_or_else(|| TemplateError::Missing(path.clone()))
             }

@@ -10,7 +10,7 @@ use ichor_machine_config::yaml;
 use crate::inventory::Host;
 use crate::problem::Problem;
 use crate::project::{Content, Project, ROLES, Scope};
-use crate::tree::{Node, Tree as _, identity, map, quoted, reencode};
+use crate::tree::{Node, identity, map, quoted, reencode};
 use crate::{files, placeholders, template};
 
 pub fn is_config(document: &Node) -> bool {
@@ -77,12 +77,10 @@ pub fn read(project: &mut Project, folder: &Path, config: &Node) -> Result<(), P
     );
     let mut directories = vec![(folder.join("all"), Scope::All)];
     directories.extend(ROLES.map(|role| (folder.join(role_name(role)), Scope::Role(role))));
-    directories.extend(nodes.iter().map(|(_, scope, context)| {
-        (
-            folder.join("node").join(context.at("Node.Host").string()),
-            scope.clone(),
-        )
-    }));
+    for (_, scope, context) in &nodes {
+        let host = context.at("Node.Host").string();
+        directories.push((folder.join("node").join(host), scope.clone()));
+    }
     for (directory, scope) in directories {
         for path in patch_files(&directory)? {
             if !is_template(&path) {
@@ -123,10 +121,7 @@ fn patch_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
         let (path, name) = (entry.path(), entry.file_name());
         if path.metadata()?.is_dir() {
             files.extend(patch_files(&path)?);
-        } else if [".yaml", ".yml"]
-            .iter()
-            .any(|part| name.to_string_lossy().contains(part))
-        {
+        } else if placeholders::contains_any(&name.to_string_lossy(), &[".yaml", ".yml"]) {
             files.push(path);
         }
     }
@@ -145,15 +140,12 @@ fn render(project: &mut Project, path: &Path, data: &Node) -> Result<Content, Pr
 
 /// topf applies each document as a patch of its own, so a file may repeat a document.
 fn add(project: &mut Project, path: &Path, scope: &Scope, content: Result<Content, Problem>) {
-    let Content {
-        documents,
-        was_encrypted,
-    } = match content {
+    let content = match content {
         Ok(content) => content,
         Err(problem) => return project.omit_whole(path.display(), problem),
     };
     let mut patches: Vec<Vec<Node>> = Vec::new();
-    for mut document in documents {
+    for mut document in content.documents {
         if document
             .scalars()
             .into_iter()
@@ -174,14 +166,10 @@ fn add(project: &mut Project, path: &Path, scope: &Scope, content: Result<Conten
         }
     }
     for documents in patches {
-        project.add(
-            &files::stem(path),
-            path.display(),
-            scope.clone(),
-            Ok(Content {
-                documents,
-                was_encrypted,
-            }),
-        );
+        let part = Content {
+            documents,
+            ..content
+        };
+        project.add(&files::stem(path), path.display(), scope.clone(), Ok(part));
     }
 }

@@ -2,82 +2,6 @@
 
 pub use ichor_machine_config::yaml::Node;
 
-static NULL: Node = Node::Null;
-
-/// Accessors that treat a missing value as empty, as Go's decoders do.
-pub trait Tree {
-    /// The value at a path whose keys are separated by dots.
-    fn at(&self, path: &str) -> &Node;
-    fn string(&self) -> &str;
-    fn elements(&self) -> &[Node];
-    fn members(&self) -> &[(String, Node)];
-    fn is_set(&self) -> bool;
-    fn is_true(&self) -> bool;
-    /// Whether the value is null or an empty string, list or map.
-    fn is_blank(&self) -> bool;
-    /// Sets a value, unless it is blank.
-    fn put(&mut self, path: &str, value: &Node);
-    /// Every scalar value.
-    fn scalars(&self) -> Vec<&str>;
-}
-
-impl Tree for Node {
-    fn at(&self, path: &str) -> &Node {
-        path.split('.')
-            .try_fold(self, |node, key| node.get(key))
-            .unwrap_or(&NULL)
-    }
-
-    fn string(&self) -> &str {
-        self.text().unwrap_or_default()
-    }
-
-    fn elements(&self) -> &[Node] {
-        if let Node::List(items) = self {
-            items
-        } else {
-            &[]
-        }
-    }
-
-    fn members(&self) -> &[(String, Node)] {
-        if let Node::Map(fields) = self {
-            fields
-        } else {
-            &[]
-        }
-    }
-
-    fn is_set(&self) -> bool {
-        *self != Node::Null
-    }
-
-    fn is_true(&self) -> bool {
-        ["true", "yes", "on", "y"].contains(&self.string().to_lowercase().as_str())
-    }
-
-    fn is_blank(&self) -> bool {
-        self.string().is_empty() && self.elements().is_empty() && self.members().is_empty()
-    }
-
-    fn put(&mut self, path: &str, value: &Node) {
-        if !value.is_blank() {
-            path.split('.').fold(self, Node::slot).clone_from(value);
-        }
-    }
-
-    fn scalars(&self) -> Vec<&str> {
-        let children = self
-            .elements()
-            .iter()
-            .chain(self.members().iter().map(|(_, value)| value));
-        children
-            .flat_map(Tree::scalars)
-            .chain(self.text())
-            .collect()
-    }
-}
-
 /// Removes the value at a dotted path, and each map that this leaves empty. Returns whether it existed.
 pub fn take(node: &mut Node, path: &str) -> bool {
     let Node::Map(fields) = node else {
@@ -141,6 +65,18 @@ pub fn document<'a>(kind: &str, fields: impl IntoIterator<Item = (&'a str, &'a N
 /// The kind and name of a Talos document. Both are empty for the main document.
 pub fn identity(document: &Node) -> (&str, &str) {
     (document.at("kind").string(), document.at("name").string())
+}
+
+/// The first text that is in `field` of a document of `kind`, or at `path` in another document.
+pub fn find<'a>(
+    documents: impl IntoIterator<Item = &'a Node>,
+    path: &str,
+    (kind, field): (&str, &str),
+) -> Option<&'a str> {
+    documents.into_iter().find_map(|document| {
+        let has_kind = identity(document).0 == kind;
+        document.at(if has_kind { field } else { path }).text()
+    })
 }
 
 /// Respells numbers and booleans like a Go program that decodes and encodes untyped YAML. Such a

@@ -6,8 +6,9 @@ use std::net::IpAddr;
 use ichor_machine_config::{Sensitivity, yaml};
 
 use crate::files::Text;
+use crate::placeholders::contains_any;
 use crate::problem::Problem;
-use crate::tree::{Node, Tree as _};
+use crate::tree::Node;
 
 #[derive(Default)]
 pub struct Variables {
@@ -142,9 +143,7 @@ impl Variables {
             .clone();
         let upper = name.to_uppercase();
         let is_secret = self.encrypted.contains(name)
-            || ["SECRET", "TOKEN", "PASS", "KEY"]
-                .iter()
-                .any(|word| upper.contains(word));
+            || contains_any(&upper, &["SECRET", "TOKEN", "PASS", "KEY"]);
         self.substituted.insert(name.to_owned(), is_secret);
         let is_presumed = !is_secret && !self.public.contains(name) && !is_harmless(&value);
         self.presumed_secret
@@ -188,10 +187,8 @@ impl Variables {
             // A very short value would be found everywhere.
             let is_in = |text: &str| text == part || (part.len() > 3 && text.contains(part));
             is_in(node.string())
-                || node.elements().iter().any(|item| contains(item, part))
                 || node
-                    .members()
-                    .iter()
+                    .children()
                     .any(|(key, value)| is_in(key) || contains(value, part))
         }
         let found = self.inserted.iter().rfind(|(_, part)| contains(node, part));

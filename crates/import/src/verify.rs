@@ -16,7 +16,7 @@ use crate::files;
 use crate::manifests::Imported;
 use crate::problem::Problem;
 use crate::project::Project;
-use crate::tree::{Node, Tree as _, identity};
+use crate::tree::{Node, identity};
 
 /// The complete configuration of one machine.
 pub struct Configuration {
@@ -60,11 +60,7 @@ pub fn load(directory: &Path, env: &Env) -> Result<Vec<Configuration>, Problem> 
             Some(_) => MachineRole::Worker,
             None => continue,
         };
-        let stem = path
-            .file_stem()
-            .unwrap_or_default()
-            .to_string_lossy()
-            .into_owned();
+        let stem = path.file_stem().unwrap_or_default().display().to_string();
         all.push(Configuration {
             stem,
             text,
@@ -157,12 +153,8 @@ fn changed_paths<'a>(
         .map(|held| title(&held.map, &held.key))
         .collect();
     if let Some(text) = plan.text {
-        compare(
-            "",
-            &by_identity(&configuration.documents),
-            &by_identity(&yaml::parse(&text)?),
-            &mut paths,
-        );
+        let (before, after) = (&configuration.documents, yaml::parse(&text)?);
+        compare("", &by_identity(before), &by_identity(&after), &mut paths);
         if paths.is_empty() {
             paths.insert("the order or spelling of settings".to_owned());
         }
@@ -188,12 +180,8 @@ fn compare(path: &str, before: &Node, after: &Node, paths: &mut BTreeSet<String>
                 } else {
                     format!("{path}.{key}")
                 };
-                compare(
-                    &path,
-                    before.get(key).unwrap_or(&Node::Null),
-                    after.get(key).unwrap_or(&Node::Null),
-                    paths,
-                );
+                let [old, new] = [before, after].map(|map| map.get(key).unwrap_or(&Node::Null));
+                compare(&path, old, new, paths);
             }
         }
         (Node::List(old), Node::List(new)) if old.len() == new.len() => {
@@ -201,7 +189,7 @@ fn compare(path: &str, before: &Node, after: &Node, paths: &mut BTreeSet<String>
                 compare(&format!("{path}[{index}]"), old, new, paths);
             }
         }
-        _ if before == after || before.text().is_some_and(|text| after.text() == Some(text)) => {}
+        _ if before.is_same(after) => {}
         _ => {
             paths.insert(path.to_owned());
         }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ichor_api::MachineRole;
 use serde_json::{Value, json};
 
-use crate::config::Config;
+use crate::config::{Config, keys_of};
 use crate::defaults::{self, DISK_SELECTOR, INSTALL_DISKS, OBSOLETE, Path, put};
 use crate::forms::{Component, conflicts_in};
 use crate::risk::table::{CERTIFICATE_AUTHORITIES, CLUSTER_KEYS, REFUSED};
@@ -104,13 +104,9 @@ fn minimal(all: &[Config], role: MachineRole) -> Option<Config> {
             .filter_map(|own| own.content(&document.map, &document.key))
             .collect();
         let is_unused = own.is_empty() && ADD_ONS.contains(&document.map.as_str());
-        base.put(
-            &document,
-            "",
-            (!is_unused).then(|| {
-                without_unused_items(schema::newest().child(&document.map), default, &own)
-            }),
-        );
+        let ty = schema::newest().child(&document.map);
+        let content = (!is_unused).then(|| without_unused_items(ty, default, &own));
+        base.put(&document, "", content);
     }
     if all
         .iter()
@@ -119,11 +115,8 @@ fn minimal(all: &[Config], role: MachineRole) -> Option<Config> {
         put(&mut base, (LEGACY, UKI_COMMAND_LINE), None);
     }
     // No patch may set the refused paths.
-    for (kind, path) in REFUSED
-        .iter()
-        .flat_map(|row| paths(row.1))
-        .chain(paths(IDENTITY))
-    {
+    let refused = REFUSED.iter().flat_map(|row| paths(row.1));
+    for (kind, path) in refused.chain(paths(IDENTITY)) {
         put(&mut base, (kind, path), first.field(kind, path).cloned());
     }
     for (kind, path) in paths(CHOICES).chain(OBSOLETE) {
@@ -140,11 +133,8 @@ fn minimal(all: &[Config], role: MachineRole) -> Option<Config> {
         }
     }
     let images = Component::ALL.map(|own| (own.section, own.kind, "image"));
-    for (section, kind, field) in
-        images
-            .into_iter()
-            .chain([("machine.install", DISK_SELECTOR.0, "installer.image")])
-    {
+    let installer = ("machine.install", DISK_SELECTOR.0, "installer.image");
+    for (section, kind, field) in images.into_iter().chain([installer]) {
         let in_section = format!("{section}.image");
         let image = all.iter().find_map(|own| {
             own.field(kind, field)
@@ -154,15 +144,12 @@ fn minimal(all: &[Config], role: MachineRole) -> Option<Config> {
         let uses_document = base.find(kind, "").is_some()
             || (base.field(LEGACY, section).is_none()
                 && all.iter().all(|own| own.find(kind, "").is_some()));
-        put(
-            &mut base,
-            if uses_document {
-                (kind, field)
-            } else {
-                (LEGACY, &in_section)
-            },
-            image.cloned(),
-        );
+        let place = if uses_document {
+            (kind, field)
+        } else {
+            (LEGACY, in_section.as_str())
+        };
+        put(&mut base, place, image.cloned());
     }
     Some(base)
 }
@@ -171,18 +158,13 @@ fn minimal(all: &[Config], role: MachineRole) -> Option<Config> {
 fn without_unused_items(ty: &Type, default: &Value, own: &[&Value]) -> Value {
     match default {
         _ if ty.is_atomic() || own.is_empty() => default.clone(),
-        Value::Object(fields) => Value::Object(
-            fields
-                .iter()
-                .map(|(key, default)| {
-                    let own: Vec<_> = own.iter().filter_map(|own| own.get(key)).collect();
-                    (
-                        key.clone(),
-                        without_unused_items(ty.child(key), default, &own),
-                    )
-                })
-                .collect(),
-        ),
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(key, default)| {
+                let values: Vec<_> = own.iter().filter_map(|value| value.get(key)).collect();
+                (key, without_unused_items(ty.child(key), default, &values))
+            })
+            .collect(),
         Value::Array(items) => items
             .iter()
             .filter_map(|item| {
@@ -214,15 +196,9 @@ pub fn differences(a: &str, b: &str) -> Option<BTreeSet<String>> {
         // Such a document holds only moved settings, which are compared separately.
         let values = [&a, &b].map(|own| own.get(&entry).filter(|value| *value != json!({})));
         if entry.is_container() {
-            let keys: BTreeSet<_> = values
-                .iter()
-                .flatten()
-                .filter_map(Value::as_object)
-                .flat_map(serde_json::Map::keys)
-                .collect();
+            let keys = keys_of(&values.each_ref().map(Option::as_ref)).into_iter();
             open.extend(
-                keys.into_iter()
-                    .filter(|key| !key.is_empty())
+                keys.filter(|key| !key.is_empty())
                     .map(|key| entry.child(key)),
             );
         } else if !compare::same_items(entry.ty(), values[0].as_ref(), values[1].as_ref()) {

@@ -136,12 +136,8 @@ fn observe_entry(
     let mut previous = if let Some(previous) = &own.previous {
         previous.clone()
     } else {
-        let running = slot.open(
-            own.replaces
-                .first()
-                .or(own.before.as_ref())
-                .map(String::as_str),
-        )?;
+        let running = own.replaces.first().or(own.before.as_ref());
+        let running = slot.open(running.map(String::as_str))?;
         slot.previous(&original, &running, Some(&own.value), &own.patch)?
     };
     if own.boot_id.as_deref() != Some(boot) {
@@ -178,13 +174,10 @@ pub fn rejected_by<'m>(
         .into_iter()
         .find_map(|(failed, failure)| {
             let (wanted, recorded) = (wanted(patches, machine), on_record(machine));
+            let record = read_record(recorded);
             let adds_part = |change: &BootChange| {
-                adds_layer_of(
-                    &wanted,
-                    &read_record(recorded),
-                    &Entry::new(&change.map, &change.key),
-                    change.value.as_deref(),
-                )
+                let entry = Entry::new(&change.map, &change.key);
+                adds_layer_of(&wanted, &record, &entry, change.value.as_deref())
             };
             let is_missing = changes(&wanted, recorded)
                 .iter()

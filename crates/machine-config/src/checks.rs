@@ -39,13 +39,10 @@ enum Takes {
 fn takes(entry: &Entry) -> Option<Takes> {
     match entry.map.as_str() {
         "machine.kubelet.extraConfig" => {
-            let mut all = KUBELET_FIELDS.iter();
-            all.find_map(|(takes, names)| {
-                names
-                    .split(' ')
-                    .any(|name| name == entry.key)
-                    .then_some(*takes)
-            })
+            let mut all = KUBELET_FIELDS.into_iter();
+            let (takes, _) =
+                all.find(|(_, names)| names.split(' ').any(|name| name == entry.key))?;
+            Some(takes)
         }
         "machine.kubelet.extraConfig.featureGates" => Some(Takes::Switch),
         _ => entry.is_kubelet_string().then_some(Takes::Text),

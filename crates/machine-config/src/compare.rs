@@ -1,11 +1,11 @@
 //! Compares values by meaning. `talosctl` rewrites a whole configuration: it adds and drops zero
 //! values, and changes the spelling of durations, sizes and addresses.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use serde_json::Value;
 
+use crate::config::keys_of;
 use crate::schema::{Shape, Type};
 
 /// Whether Talos reads both values alike.
@@ -50,10 +50,8 @@ fn canonical(ty: &Type, value: Option<&Value>, unordered: bool) -> Option<Value>
     Some(match value {
         Value::Object(map) => {
             let fields = map.iter().filter_map(|(key, value)| {
-                Some((
-                    key.clone(),
-                    canonical(ty.child(key), Some(value), unordered)?,
-                ))
+                let value = canonical(ty.child(key), Some(value), unordered)?;
+                Some((key.clone(), value))
             });
             Value::Object(fields.collect())
         }
@@ -145,19 +143,10 @@ pub(crate) fn differing(
     if same(ty, a, b) {
         return Vec::new();
     }
-    let structs = [a, b]
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_object)
-        .filter(|_| ty.shape != Shape::Any);
-    let keys: BTreeSet<&String> = structs.flat_map(serde_json::Map::keys).collect();
-    let below = keys.into_iter().flat_map(|key| {
-        differing(
-            ty.child(key),
-            &format!("{path}.{key}"),
-            a.and_then(|a| a.get(key)),
-            b.and_then(|b| b.get(key)),
-        )
+    let keys = keys_of(&[a, b]).into_iter();
+    let below = keys.filter(|_| ty.shape != Shape::Any).flat_map(|key| {
+        let [a, b] = [a, b].map(|value| value?.get(key));
+        differing(ty.child(key), &format!("{path}.{key}"), a, b)
     });
     let mut paths: Vec<_> = below.collect();
     if paths.is_empty() {

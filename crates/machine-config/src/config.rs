@@ -1,6 +1,9 @@
 //! Reads and writes the entries of a machine configuration, and keeps the rest of its text.
 
+use std::collections::BTreeSet;
+
 use ichor_yaml_edit::File;
+use itertools::Itertools as _;
 use serde_json::{Map, Value, json};
 
 use crate::compare::{is_zero, same};
@@ -82,12 +85,10 @@ impl Config {
 
     /// The configuration as new text.
     pub fn render(&self) -> String {
-        let texts: Vec<_> = self
-            .0
-            .iter()
-            .map(|own| yaml::render_value(&own.whole()))
-            .collect();
-        texts.join("---\n")
+        let documents = self.0.iter().map(Document::whole);
+        documents
+            .map(|whole| yaml::render_value(&whole))
+            .join("---\n")
     }
 
     /// The content of each document.
@@ -234,41 +235,37 @@ impl Config {
     /// Edits `text`, from which `old` was parsed, so that it holds this configuration. Returns `None`
     /// if that would change anything else, such as an alias of an edited value, or the spelling of an unknown value.
     pub fn write(&self, old: &Self, original: &str) -> Option<String> {
-        [yaml::render_value, yaml::render_quoted]
-            .into_iter()
-            .find_map(|render| {
-                let mut text = original.to_owned();
-                for (index, old) in old.0.iter().enumerate().rev() {
-                    match self.find(&old.kind, &old.name).map(|index| &self.0[index]) {
-                        // Ichor cannot tell what identifies the documents of an unknown kind.
-                        _ if self.0.contains(old) => {}
-                        Some(new) => {
-                            text = File::read(&text)?.rewritten(
-                                index,
-                                &old.whole(),
-                                &new.whole(),
-                                render,
-                            )?;
-                        }
-                        None => text = File::read(&text)?.without(index)?,
-                    }
-                }
-                for new in self
-                    .0
-                    .iter()
-                    .filter(|new| old.find(&new.kind, &new.name).is_none())
-                {
-                    let separator = if text.ends_with('\n') {
-                        "---\n"
-                    } else {
-                        "\n---\n"
-                    };
-                    text.extend([separator, &render(&new.whole())]);
-                }
-                let written = Self::parse(&text)?;
-                let is_right = written == *self || written.is_equivalent(self);
-                (is_right && unknown::keeps_spelling(original, &text)).then_some(text)
-            })
+        self.write_with(old, original, yaml::render_value)
+            .or_else(|| self.write_with(old, original, yaml::render_quoted))
+    }
+
+    fn write_with(
+        &self,
+        old: &Self,
+        original: &str,
+        render: fn(&Value) -> String,
+    ) -> Option<String> {
+        let mut text = original.to_owned();
+        for (index, old) in old.0.iter().enumerate().rev() {
+            // Ichor cannot tell what identifies the documents of an unknown kind.
+            if self.0.contains(old) {
+                continue;
+            }
+            let file = File::read(&text)?;
+            text = match self.find(&old.kind, &old.name) {
+                Some(at) => file.rewritten(index, &old.whole(), &self.0[at].whole(), render)?,
+                None => file.without(index)?,
+            };
+        }
+        for new in &self.0 {
+            if old.find(&new.kind, &new.name).is_none() {
+                let end = if text.ends_with('\n') { "" } else { "\n" };
+                text.extend([end, "---\n", &render(&new.whole())]);
+            }
+        }
+        let written = Self::parse(&text)?;
+        let is_right = written == *self || written.is_equivalent(self);
+        (is_right && unknown::keeps_spelling(original, &text)).then_some(text)
     }
 }
 
@@ -305,6 +302,12 @@ pub(crate) fn without_empty(entry: &Entry, value: Value) -> Option<Value> {
 
 pub(crate) fn at<'v>(root: &'v Value, steps: &[&str]) -> Option<&'v Value> {
     steps.iter().try_fold(root, |value, step| value.get(step))
+}
+
+/// The keys of those `values` that are mappings.
+pub(crate) fn keys_of<'v>(values: &[Option<&'v Value>]) -> BTreeSet<&'v String> {
+    let maps = values.iter().filter_map(|&value| value?.as_object());
+    maps.flat_map(Map::keys).collect()
 }
 
 /// The strings, numbers and booleans in `value`.

@@ -1,5 +1,6 @@
 //! Reads YAML documents by Talos' types.
 
+use itertools::Itertools as _;
 use serde_json::{Map, Value, json};
 
 use crate::merge::{DIRECTIVE, deletion};
@@ -49,9 +50,13 @@ pub(crate) struct Decoder<'n> {
     pub errors: Vec<PatchError>,
 }
 
+#[derive(derive_more::Display)]
 enum Step<'n> {
+    #[display(".{_0}")]
     Field(&'n str),
+    #[display("[{_0}]")]
     Key(&'n str),
+    #[display("[{_0}]")]
     Item(usize),
 }
 
@@ -107,7 +112,7 @@ impl<'n> Decoder<'n> {
         let content = if self.deletes(node) {
             deletion()
         } else {
-            let is_header = |key: &str| ["apiVersion", "kind", "name"].contains(&key);
+            let is_header = |key: &str| yaml::HEADER.contains(&key);
             self.fields(ty, fields.iter().filter(|(key, _)| !is_header(key)))?
         };
         Some(Document {
@@ -153,15 +158,9 @@ impl<'n> Decoder<'n> {
     fn refuse<T>(&mut self, problem: &str) -> Option<T> {
         // Beyond the limit the patch is rejected anyway, and each error would cost memory.
         if self.errors.len() <= ENTRIES {
-            let steps = self.path.iter().map(|step| match step {
-                Step::Field(name) => format!(".{name}"),
-                Step::Key(key) => format!("[{key}]"),
-                Step::Item(index) => format!("[{index}]"),
-            });
-            self.errors.push(PatchError::at(
-                steps.collect::<String>().trim_start_matches('.'),
-                problem,
-            ));
+            let path = self.path.iter().join("");
+            let error = PatchError::at(path.trim_start_matches('.'), problem);
+            self.errors.push(error);
         }
         None
     }
@@ -287,11 +286,8 @@ fn scalar(ty: &Type, text: &str, plain: bool) -> Option<Value> {
 }
 
 fn range(ty: &Type) -> (i128, i128) {
-    let count = 1_i128
-        << ty
-            .flag("bits")
-            .and_then(|bits| bits.parse::<u32>().ok())
-            .unwrap_or(64);
+    let bits = ty.flag("bits").and_then(|bits| bits.parse::<u32>().ok());
+    let count = 1_i128 << bits.unwrap_or(64);
     if ty.shape == Shape::Int {
         (-count / 2, count / 2 - 1)
     } else {
@@ -325,13 +321,10 @@ fn number(text: &str) -> Option<Value> {
         .to_ascii_lowercase();
     let mut bases = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8), ("", 10)].into_iter();
     let magnitude = bases.find_map(|(prefix, base)| {
-        u64::from_str_radix(
-            digits
-                .strip_prefix(prefix)
-                .filter(|rest| !rest.starts_with('+'))?,
-            base,
-        )
-        .ok()
+        let rest = digits
+            .strip_prefix(prefix)
+            .filter(|rest| !rest.starts_with('+'))?;
+        u64::from_str_radix(rest, base).ok()
     });
     if let Some(magnitude) = magnitude {
         let sign = if text.starts_with('-') { -1 } else { 1 };
@@ -339,12 +332,8 @@ fn number(text: &str) -> Option<Value> {
     }
     let float: f64 = text.parse().ok().filter(|float: &f64| float.is_finite())?;
     // Talos writes 1.0 as 1.
-    Some(
-        float
-            .to_string()
-            .parse::<i64>()
-            .map_or_else(|_| float.into(), Value::from),
-    )
+    let whole = float.to_string().parse::<i64>();
+    Some(whole.map_or_else(|_| float.into(), Value::from))
 }
 
 fn expected(ty: &Type) -> String {

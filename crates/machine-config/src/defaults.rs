@@ -7,7 +7,7 @@ use ichor_api::machine::ConfigurationEntry;
 use serde_json::Value;
 
 use crate::config::Config;
-use crate::forms::{Component, conflicts_in};
+use crate::forms::{Component, Conflict, conflicts_in};
 use crate::record::codec;
 use crate::schema::{self, LEGACY, Type};
 use crate::{Entry, compare, merge};
@@ -102,12 +102,13 @@ pub(crate) fn of(config: &Config, role: MachineRole) -> Config {
         conflicts_in(&mixed)
     };
     let (own_fields, own_documents) = (conflicts(config, &defaults), conflicts(&defaults, config));
-    for document in defaults.documents() {
-        if own_fields
+    let is_among = |conflicts: &[Conflict], document: &Entry| {
+        conflicts
             .iter()
             .any(|found| found.document.map == document.map)
-            && config.find(&document.map, &document.key).is_none()
-        {
+    };
+    for document in defaults.documents() {
+        if is_among(&own_fields, &document) && config.find(&document.map, &document.key).is_none() {
             defaults.put(&document, "", None);
         }
     }
@@ -117,18 +118,11 @@ pub(crate) fn of(config: &Config, role: MachineRole) -> Config {
     // The other form was written by hand, so it has only the defaults that its author named.
     for (document, default) in other.iter() {
         if let Some(own) = config.content(&document.map, &document.key)
-            && (document.map == LEGACY
-                || own_documents
-                    .iter()
-                    .any(|found| found.document.map == document.map))
+            && (document.map == LEGACY || is_among(&own_documents, &document))
         {
             let ty = schema::newest().child(&document.map);
-            let filled = merge::refill(
-                ty,
-                defaults.content(&document.map, &document.key),
-                default,
-                own,
-            );
+            let base = defaults.content(&document.map, &document.key);
+            let filled = merge::refill(ty, base, default, own);
             defaults.put(&document, "", filled);
         }
     }
@@ -138,11 +132,8 @@ pub(crate) fn of(config: &Config, role: MachineRole) -> Config {
 /// Like [`of`], with the machine's own disk selector, without which Talos rejects the document.
 pub(crate) fn of_running(config: &Config, role: MachineRole) -> Config {
     let mut defaults = of(config, role);
-    put(
-        &mut defaults,
-        DISK_SELECTOR,
-        config.field(DISK_SELECTOR.0, DISK_SELECTOR.1).cloned(),
-    );
+    let selector = config.field(DISK_SELECTOR.0, DISK_SELECTOR.1);
+    put(&mut defaults, DISK_SELECTOR, selector.cloned());
     defaults
 }
 
@@ -154,62 +145,40 @@ pub fn restored(own: &ConfigurationEntry, wanted: Option<&str>) -> Vec<(String, 
         return Vec::new();
     };
     let merged = |value| codec::merged(&entry, Some(codec::decode(&entry, before)), value);
-    let mut found = Vec::new();
-    if let (Some(default), Some(new)) = (
-        PARSED.iter().find_map(|defaults| defaults.get(&entry)),
-        merged(wanted),
-    ) {
-        add_restored(
-            entry.ty(),
-            "",
-            merged(Some(own.value.as_str())).as_ref(),
-            &new,
-            &default,
-            &mut found,
-        );
-    }
-    found
+    let default = PARSED.iter().find_map(|defaults| defaults.get(&entry));
+    let (Some(default), Some(new)) = (default, merged(wanted)) else {
+        return Vec::new();
+    };
+    let old = merged(Some(own.value.as_str()));
+    restored_at(entry.ty(), "", old.as_ref(), &new, &default)
 }
 
-fn add_restored(
+fn restored_at(
     ty: &Type,
     path: &str,
     old: Option<&Value>,
     new: &Value,
     default: &Value,
-    found: &mut Vec<(String, Value)>,
-) {
+) -> Vec<(String, Value)> {
     match (old, new, default) {
-        _ if compare::same(ty, old, Some(new)) => {}
+        _ if compare::same(ty, old, Some(new)) => Vec::new(),
         (Some(old), Value::Object(fields), _) if !ty.is_atomic() => {
-            for (key, new) in fields {
-                add_restored(
-                    ty.child(key),
-                    &format!("{path}.{key}"),
-                    old.get(key),
-                    new,
-                    &default[key],
-                    found,
-                );
-            }
+            let below = fields.iter().flat_map(|(key, new)| {
+                let path = format!("{path}.{key}");
+                restored_at(ty.child(key), &path, old.get(key), new, &default[key])
+            });
+            below.collect()
         }
         (Some(Value::Array(old)), Value::Array(new), Value::Array(defaults)) if ty.is("keys") => {
-            for default in defaults {
-                if let Some(new) = merge::find(ty, new, default) {
-                    add_restored(
-                        ty.element(),
-                        path,
-                        merge::find(ty, old, default),
-                        new,
-                        default,
-                        found,
-                    );
-                }
-            }
+            let below = defaults.iter().filter_map(|default| {
+                let [old, new] = [old, new].map(|items| merge::find(ty, items, default));
+                Some(restored_at(ty.element(), path, old, new?, default))
+            });
+            below.flatten().collect()
         }
         _ if compare::same(ty, Some(new), Some(default)) => {
-            found.push((path.trim_start_matches('.').to_owned(), default.clone()));
+            vec![(path.trim_start_matches('.').to_owned(), default.clone())]
         }
-        _ => {}
+        _ => Vec::new(),
     }
 }

@@ -5,6 +5,7 @@ use std::fmt;
 
 use ichor_api::MachineRole;
 use ichor_api::config_patch::TalosConfigPatchSpec;
+use itertools::Itertools as _;
 use serde_json::{Value, json};
 
 use crate::decode::{Decoder, Document, Mode};
@@ -54,13 +55,10 @@ impl Part {
 /// Parts are equal if they set the same value, in whichever form.
 impl PartialEq for Part {
     fn eq(&self, other: &Self) -> bool {
-        (&self.entry, &self.value, self.sensitivity, self.sets_image)
-            == (
-                &other.entry,
-                &other.value,
-                other.sensitivity,
-                other.sets_image,
-            )
+        self.entry == other.entry
+            && self.value == other.value
+            && self.sensitivity == other.sensitivity
+            && self.sets_image == other.sets_image
     }
 }
 
@@ -114,11 +112,7 @@ impl fmt::Debug for Entries {
 impl Entries {
     /// Each entry, once.
     pub fn keys(&self) -> impl Iterator<Item = &Entry> {
-        let mut seen = BTreeSet::new();
-        self.parts
-            .iter()
-            .map(|part| &part.entry)
-            .filter(move |entry| seen.insert(*entry))
+        self.parts.iter().map(|part| &part.entry).unique()
     }
 
     /// A hash of each entry's value, by the entry's title.
@@ -224,44 +218,42 @@ impl Entries {
 
     /// How each entry would be applied to a machine that has none of the values.
     pub fn preview(&self, role: MachineRole, talos_version: Option<&str>) -> Vec<Preview> {
-        let each = self
-            .keys()
-            .filter(|entry| entry.applies_to(role))
-            .map(|entry| {
-                let parts = self.parts.iter().filter(|part| part.entry == *entry);
-                let values: Vec<_> = parts
-                    .map(|part| codec::decode(entry, &part.value))
-                    .collect();
-                let named: Vec<_> = values
-                    .iter()
-                    .flat_map(|value| risk::named_paths(entry.ty(), &entry.path(), value))
-                    .collect();
-                let guards = risk::guarded_paths().filter(|guard| {
-                    named.iter().any(|(path, deletes)| {
-                        // Talos generates none of the guarded values of a component.
-                        let erases = *deletes && Component::of(entry).is_none();
-                        is_within(path, guard) || (erases && is_within(guard, path))
-                    })
-                });
-                let guards = guards.map(str::to_owned).collect();
-                let paths: Vec<_> = named.into_iter().map(|(path, _)| path).collect();
-                let is_unknown = values.iter().any(|value| !entry.ty().knows(value));
-                let risk = risk::of_paths(&paths, talos_version);
-                Preview {
-                    entry: entry.clone(),
-                    edit: self.edit(entry, &values),
-                    risk: risk.with_unknown(is_unknown),
-                    guards,
-                    untested: values
-                        .iter()
-                        .flat_map(|value| risk::untested(entry, value))
-                        .collect(),
-                    has_jumbo_frames: mtu::is_part(&entry.map) && values.iter().any(mtu::is_jumbo),
-                    needs_talos: values.iter().find_map(|value| {
-                        risk::needs_talos(entry, &without_deletions(value)?, talos_version)
-                    }),
-                }
+        let used = self.keys().filter(|entry| entry.applies_to(role));
+        let each = used.map(|entry| {
+            let parts = self.parts.iter().filter(|part| part.entry == *entry);
+            let values: Vec<_> = parts
+                .map(|part| codec::decode(entry, &part.value))
+                .collect();
+            let named: Vec<_> = values
+                .iter()
+                .flat_map(|value| risk::named_paths(entry.ty(), &entry.path(), value))
+                .collect();
+            let guards = risk::guarded_paths().filter(|guard| {
+                named.iter().any(|(path, deletes)| {
+                    // Talos generates none of the guarded values of a component.
+                    let erases = *deletes && Component::of(entry).is_none();
+                    is_within(path, guard) || (erases && is_within(guard, path))
+                })
             });
+            let guards = guards.map(str::to_owned).collect();
+            let paths: Vec<_> = named.into_iter().map(|(path, _)| path).collect();
+            let is_unknown = values.iter().any(|value| !entry.ty().knows(value));
+            let risk = risk::of_paths(&paths, talos_version);
+            Preview {
+                entry: entry.clone(),
+                edit: self.edit(entry, &values),
+                risk: risk.with_unknown(is_unknown),
+                guards,
+                untested: values
+                    .iter()
+                    .flat_map(|value| risk::untested(entry, value))
+                    .collect(),
+                has_jumbo_frames: mtu::is_part(&entry.map) && values.iter().any(mtu::is_jumbo),
+                needs_talos: values.iter().find_map(|value| {
+                    risk::needs_talos(entry, &without_deletions(value)?, talos_version)
+                }),
+            }
+        });
         each.collect()
     }
 
@@ -342,12 +334,9 @@ pub fn admit(spec: &TalosConfigPatchSpec, manages_kubernetes: bool) -> Result<()
     refused.extend(found.exposed_secrets());
     if manages_kubernetes {
         let problem = "spec.kubernetes.version of the TalosCluster manages this image. Remove it from the patch";
-        refused.extend(
-            found
-                .images()
-                .iter()
-                .map(|path| PatchError::at(path, problem)),
-        );
+        for path in found.images() {
+            refused.push(PatchError::at(&path, problem));
+        }
     }
     let names = || risk::guarded_paths().chain(Check::ALL.map(Check::name));
     for name in spec
@@ -386,12 +375,8 @@ fn read_with(patch: &str, consent: &Consent) -> Result<(Entries, Vec<PatchError>
         return Err(Limit::Entries.into());
     }
     let nodes = yaml::parse(patch)?;
-    if nodes
-        .iter()
-        .map(|node| yaml::render(node).len())
-        .sum::<usize>()
-        > RENDERED
-    {
+    let sizes = nodes.iter().map(|node| yaml::render(node).len());
+    if sizes.sum::<usize>() > RENDERED {
         return Err(Limit::RenderedSize.into());
     }
     let mut decoder = Decoder::new(Mode::Patch);
@@ -418,10 +403,8 @@ fn read_with(patch: &str, consent: &Consent) -> Result<(Entries, Vec<PatchError>
     }
     // Documents keep their order. A deleted section sorts before the entries below it.
     reader.found.parts.sort_by_cached_key(|Part { entry, .. }| {
-        (
-            entry.is_document(),
-            (!entry.is_document()).then(|| entry.clone()),
-        )
+        let field = (!entry.is_document()).then(|| entry.clone());
+        (entry.is_document(), field)
     });
     Ok((reader.found, reader.refused))
 }
@@ -438,20 +421,14 @@ impl Reader<'_> {
         self.found.parts.len() > ENTRIES || self.refused.len() > ENTRIES
     }
 
-    fn document(
-        &mut self,
-        Document {
-            kind,
-            name,
-            mut content,
-        }: Document,
-    ) {
+    fn document(&mut self, document: Document) {
+        let (kind, mut content) = (document.kind, document.content);
         self.origin.index += 1;
         self.origin.kind.clone_from(&kind);
         if kind == LEGACY {
             return self.add(Entry::new("", ""), content);
         }
-        let entry = Entry::new(&kind, name);
+        let entry = Entry::new(&kind, document.name);
         let mut has_moved = false;
         for (field, setting) in moved_into(&kind) {
             if is_deletion(&content) {
@@ -547,14 +524,9 @@ pub fn patch(entries: &Entries, role: MachineRole) -> Option<String> {
         .filter(|part| part.entry.applies_to(role));
     let (wholes, fields): (Vec<_>, Vec<_>) = used.partition(|part| part.entry.is_document());
     let mut documents = BTreeMap::new();
-    for Part {
-        entry,
-        value,
-        origin,
-        ..
-    } in wholes.into_iter().chain(fields)
-    {
-        let content = entries.long.expanded(codec::decode(entry, value))?;
+    for part in wholes.into_iter().chain(fields) {
+        let (entry, origin) = (&part.entry, &part.origin);
+        let content = entries.long.expanded(codec::decode(entry, &part.value))?;
         let document = documents.entry(origin.index).or_insert_with(|| Document {
             kind: origin.kind.clone(),
             name: String::new(),
@@ -574,11 +546,10 @@ pub fn patch(entries: &Entries, role: MachineRole) -> Option<String> {
             config::insert(&mut document.content, &steps, content);
         }
     }
-    let all: Vec<_> = documents
+    let mut texts = documents
         .values()
-        .map(|document| yaml::render_value(&document.whole()))
-        .collect();
-    (!all.is_empty()).then(|| all.join("---\n"))
+        .map(|document| yaml::render_value(&document.whole()));
+    (!documents.is_empty()).then(|| texts.join("---\n"))
 }
 
 /// Whether some of `entries` may take effect only at a machine's next boot.

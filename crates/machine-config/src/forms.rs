@@ -5,9 +5,9 @@ mod moves;
 mod settings;
 pub(crate) mod table;
 
-use std::fmt;
 use std::net::IpAddr;
 
+use itertools::Itertools as _;
 use serde_json::Value;
 
 pub use self::components::Component;
@@ -28,23 +28,17 @@ pub(crate) const SCHEDULING: [&str; 2] = [
 ];
 
 /// Two parts of a configuration that Talos rejects together.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display(
+    "Talos rejects {} together with {}. Keep one of them, and remove the other in the same patch with $patch: delete",
+    document.title(),
+    other.title()
+)]
 pub struct Conflict {
     /// The document.
     pub document: Entry,
     /// A v1alpha1 field, or another document with the same name.
     pub other: Entry,
-}
-
-impl fmt::Display for Conflict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "Talos rejects {} together with {}. Keep one of them, and remove the other in the same patch with $patch: delete",
-            self.document.title(),
-            self.other.title()
-        )
-    }
 }
 
 /// The conflicts in a complete configuration.
@@ -85,13 +79,10 @@ impl table::Rule {
     }
 
     fn document_in(&self, config: &Config) -> Option<Entry> {
-        let Entry {
-            map: kind,
-            key: name,
-        } = self.document();
-        let mut documents = config.documents().into_iter().filter(|_| !is_hidden(&kind));
-        let document = documents.find(|d| d.map == kind && (name.is_empty() || d.key == name))?;
-        let content = config.content(&document.map, &document.key)?;
+        let named = self.document();
+        let mut documents = config.iter().filter(|_| !is_hidden(&named.map));
+        let (document, content) = documents
+            .find(|(d, _)| d.map == named.map && (named.key.is_empty() || d.key == named.key))?;
         let is_set = |field| {
             let value = content.get(field);
             value.is_some_and(|value| !is_zero(document.ty().child(field), value))
@@ -109,7 +100,7 @@ impl table::Rule {
         self.fields().filter(move |field| {
             let entry = Entry::new(*field, "");
             config.field(LEGACY, field).is_some_and(|value| {
-                self.present.split(' ').any(|known| known == *field) || has_effect(&entry, value)
+                self.present.split(' ').contains(field) || has_effect(&entry, value)
             })
         })
     }
@@ -167,10 +158,7 @@ pub fn predict(wanted: &Wanted, talos_version: Option<&str>) -> Prediction {
         };
         if rule.document_in(&config).is_some() {
             let fields = rule.fields().filter(|field| {
-                table::GENERATED_FIELDS
-                    .split(' ')
-                    .any(|known| known == *field)
-                    && !is_deleted(field)
+                table::GENERATED_FIELDS.split(' ').contains(field) && !is_deleted(field)
             });
             prediction.if_generated_earlier.extend(fields.map(conflict));
         } else if table::is_generated(&document.map, talos_version) && !is_deleted(&document.map) {

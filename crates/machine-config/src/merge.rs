@@ -5,11 +5,12 @@
 //! a field that the patch does not name, as Talos does with the fields flagged `resets`. An unknown
 //! list is replaced, because Ichor cannot tell what identifies its items.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
 use serde_json::{Map, Value, json};
 
 use crate::compare::{identity, is_zero, same};
+use crate::config::keys_of;
 use crate::schema::Type;
 
 pub(crate) const DIRECTIVE: &str = "$patch";
@@ -226,10 +227,8 @@ pub(crate) fn refill(
                         .and_then(|key| position(key, &items, default));
                     let own = index.map(|index| items.remove(index));
                     let index = index.unwrap_or_default();
-                    items.splice(
-                        index..index,
-                        refill(ty.element(), own.as_ref(), default, patch),
-                    );
+                    let filled = refill(ty.element(), own.as_ref(), default, patch);
+                    items.splice(index..index, filled);
                 } else if patch.contains(default) && !items.contains(default) {
                     items.insert(0, default.clone());
                 }
@@ -258,19 +257,11 @@ pub(crate) fn rebase(
     }
     let rebased: Value = match (expected, actual) {
         _ if ty.is_atomic() => return original.cloned(),
-        (Some(Value::Object(expected)), Some(Value::Object(actual))) => {
-            let former = original
-                .and_then(Value::as_object)
-                .into_iter()
-                .flat_map(Map::keys);
-            let keys: BTreeSet<_> = former.chain(actual.keys()).collect();
-            let fields = keys.into_iter().filter_map(|key| {
-                let value = rebase(
-                    ty.child(key),
-                    original.and_then(|o| o.get(key)),
-                    expected.get(key),
-                    actual.get(key),
-                )?;
+        (Some(Value::Object(_)), Some(Value::Object(_))) => {
+            let fields = keys_of(&[original, actual]).into_iter().filter_map(|key| {
+                let [original, expected, actual] =
+                    [original, expected, actual].map(|value| value?.get(key));
+                let value = rebase(ty.child(key), original, expected, actual)?;
                 Some((key.clone(), value))
             });
             Value::Object(fields.collect())
@@ -292,11 +283,8 @@ fn rebase_items(ty: &Type, original: &[Value], expected: &[Value], actual: &[Val
     let by_key = |item: &Value| {
         let [original, expected, actual] =
             [original, expected, actual].map(|items| find(ty, items, item));
-        Some(with_key(
-            ty,
-            item,
-            rebase(ty.element(), original, expected, actual)?,
-        ))
+        let rest = rebase(ty.element(), original, expected, actual)?;
+        Some(with_key(ty, item, rest))
     };
     let kept = original.iter().filter_map(|item| {
         if ty.key_of(item).is_some() {

@@ -21,6 +21,7 @@ use std::fmt;
 use ichor_api::TalosMachine;
 use ichor_api::config_record::{HeldChange, HeldReason, LeftBehind, LoadedValue};
 use ichor_api::machine::{ConfigurationEntry, EntryState};
+use itertools::Itertools as _;
 use serde_json::Value;
 
 use self::holds::Held;
@@ -115,7 +116,7 @@ pub enum PlanError {
 }
 
 /// The next configuration of a machine, and its record.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The record, to be written before anything is sent.
     pub entries: Vec<ConfigurationEntry>,
@@ -158,17 +159,9 @@ impl Plan {
     fn recording(context: &Context<'_>, entries: Vec<ConfigurationEntry>) -> Self {
         Self {
             entries,
-            text: None,
-            effect: Effect::Live,
-            trial: Trial::None,
-            arrived: false,
-            held: Vec::new(),
-            released: Vec::new(),
             left_behind: crate::remembered(context.machine).to_vec(),
-            node: NodeChanges::default(),
-            closures: Vec::new(),
             awaiting_boot: loaded::recorded(context),
-            newly_awaiting_boot: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -204,9 +197,10 @@ impl Plan {
 }
 
 /// The state of a machine's trial.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Trial {
     /// No trial is running.
+    #[default]
     None,
     /// A trial is running, and the plan makes it permanent.
     Runs,
@@ -283,22 +277,15 @@ pub fn plan(
                 }
             }
             (_, Some(old)) if old.version.is_none() => {
-                plan.entries.extend(
-                    recorded
-                        .iter()
-                        .filter(|own| crate::is_of(own, entry))
-                        .cloned(),
-                );
+                let unmigrated = recorded.iter().filter(|old| crate::is_of(old, entry));
+                plan.entries.extend(unmigrated.cloned());
                 continue;
             }
             _ => {}
         }
-        plan.released.extend(
-            step.released
-                .iter()
-                .any(|left| !left.masked)
-                .then(|| entry.clone()),
-        );
+        if step.released.iter().any(|left| !left.masked) {
+            plan.released.push(entry.clone());
+        }
         plan.entries.extend(step.record);
     }
     if !changes.is_empty() {
@@ -401,9 +388,7 @@ fn decide<'e>(
     wanted: &'e Wanted,
     boot: Option<&str>,
 ) -> (Steps<'e>, Vec<HeldChange>) {
-    let mut entries: Vec<&Entry> = recorded.keys().chain(wanted.keys()).collect();
-    entries.sort();
-    entries.dedup();
+    let entries: Vec<&Entry> = recorded.keys().merge(wanted.keys()).dedup().collect();
     let run = |wanted: &Wanted| {
         let planner = Planner::new(store, recorded, wanted, boot);
         let left = crate::remembered(store.context.machine)
@@ -428,17 +413,14 @@ fn decide<'e>(
                 }
                 Ok(step)
             });
-            steps.push((
-                entry,
-                step.unwrap_or_else(|why| {
-                    if old.is_none_or(|old| {
-                        old.is_on_its_way() || !is_still_wanted(wanted, entry, old)
-                    }) {
-                        held.push(held_change(entry, old, new, &why));
-                    }
-                    Step::keeping(old)
-                }),
-            ));
+            let step = step.unwrap_or_else(|why| {
+                if old.is_none_or(|old| old.is_on_its_way() || !is_still_wanted(wanted, entry, old))
+                {
+                    held.push(held_change(entry, old, new, &why));
+                }
+                Step::keeping(old.cloned())
+            });
+            steps.push((entry, step));
         }
         (steps, held)
     };
@@ -450,9 +432,7 @@ fn decide<'e>(
     let risk_data: Vec<_> = of_groups[1].iter().map(|(entry, _)| *entry).collect();
     let unbootable = data::unbootable(store, &steps);
     for (entry, why) in of_groups.iter().flatten().chain(&unbootable) {
-        let is_new = held
-            .iter()
-            .all(|change| (&change.map, &change.key) != (&entry.map, &entry.key));
+        let is_new = !has_entry(&held, entry);
         let old = recorded.get(*entry).copied();
         held.extend(is_new.then(|| held_change(entry, old, wanted.get(*entry), why)));
     }
@@ -465,9 +445,7 @@ fn decide<'e>(
         let cause = held.iter().find(|change| {
             component.is_some() && Component::of(&Entry::new(&change.map, &change.key)) == component
         });
-        let is_held = held
-            .iter()
-            .any(|change| Entry::new(&change.map, &change.key) == **entry);
+        let is_held = has_entry(&held, entry);
         if let Some(cause) = cause.filter(|_| step.change.is_some() && !is_held) {
             let why = Held::SameMove(crate::title(&cause.map, &cause.key), cause.reason);
             let old = recorded.get(*entry).copied();
@@ -494,10 +472,15 @@ fn decide<'e>(
     // A change whose call was lost is already recorded, and must not be sent again.
     for (entry, step) in &mut steps {
         if step.change.is_some() && risk_data.contains(entry) {
-            *step = Step::keeping(recorded.get(*entry).copied());
+            *step = Step::keeping(recorded.get(*entry).copied().cloned());
         }
     }
     (steps, held)
+}
+
+fn has_entry(held: &[HeldChange], entry: &Entry) -> bool {
+    held.iter()
+        .any(|change| change.map == entry.map && change.key == entry.key)
 }
 
 fn held_change(
@@ -548,12 +531,7 @@ fn join_replacements(steps: &mut Steps<'_>) {
         }
     }
     for (deletes, batches) in patches.into_values() {
-        if let Some(last) = batches
-            .iter()
-            .map(|batch| **batch)
-            .max()
-            .filter(|_| deletes)
-        {
+        if deletes && let Some(last) = batches.iter().map(|batch| **batch).max() {
             for batch in batches {
                 *batch = last;
             }

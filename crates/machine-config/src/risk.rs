@@ -18,9 +18,10 @@ use crate::schema::{self, Shape, Type};
 use crate::unknown::guards::has_credentials;
 
 /// When a machine runs with a change. Changes with an earlier effect are sent first, separately.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
     /// Immediately.
+    #[default]
     Live,
     /// Immediately, as a trial that Talos reverts unless it is confirmed.
     Tried,

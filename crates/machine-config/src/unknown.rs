@@ -12,10 +12,8 @@ use serde_json::Value;
 use crate::decode::untyped;
 use crate::merge::DIRECTIVE;
 use crate::schema::{self, LEGACY, Shape, Type};
-use crate::yaml::{self, Node};
+use crate::yaml::{self, HEADER, Node};
 use crate::{Entry, title};
-
-const HEADER: [&str; 3] = ["apiVersion", "kind", "name"];
 
 /// The unknown parts of one configuration.
 #[derive(Debug, Default)]
@@ -24,7 +22,7 @@ pub struct Unknown(Vec<Part>);
 #[derive(Debug)]
 struct Part {
     /// The fields that identify the document.
-    header: Vec<(String, Node)>,
+    header: Node,
     /// Empty for a whole document. A list is one part if any of its items has an unknown field.
     steps: Vec<String>,
     value: Node,
@@ -63,7 +61,7 @@ impl Unknown {
         for part in &self.0 {
             let is_its = |own: &Node| !part.steps.is_empty() && header(own) == part.header;
             let at = documents.iter().position(is_its).unwrap_or_else(|| {
-                documents.push(Node::Map(part.header.clone()));
+                documents.push(part.header.clone());
                 documents.len() - 1
             });
             let steps = part.steps.iter();
@@ -97,15 +95,13 @@ impl Unknown {
 impl Part {
     fn known_type(&self) -> Option<&'static Type> {
         self.steps.first()?;
-        let kind = self.header.iter().find(|(key, _)| key == "kind");
-        let root = schema::newest_tested()
-            .field(kind.and_then(|(_, kind)| kind.text()).unwrap_or(LEGACY))?;
+        let kind = self.header.at("kind").text().unwrap_or(LEGACY);
+        let root = schema::newest_tested().field(kind)?;
         self.steps.iter().try_fold(root, |ty, key| ty.field(key))
     }
 
     fn path(&self) -> String {
-        let header = Node::Map(self.header.clone());
-        let text = |key| header.get(key).and_then(Node::text).unwrap_or_default();
+        let text = |key| self.header.at(key).string();
         let document = title(text("kind"), text("name"));
         let steps = self.steps.iter().map(|step| title(step, ""));
         let all: Vec<_> = std::iter::once(document).chain(steps).collect();
@@ -113,12 +109,12 @@ impl Part {
     }
 }
 
-fn header(document: &Node) -> Vec<(String, Node)> {
+fn header(document: &Node) -> Node {
     let field = |key: &str| {
         let text = document.get(key)?.text()?.to_owned();
         Some((key.to_owned(), Node::Scalar { text, plain: false }))
     };
-    HEADER.into_iter().filter_map(field).collect()
+    Node::Map(HEADER.into_iter().filter_map(field).collect())
 }
 
 /// Moves the unknown fields below `node`, which is at `path`, to `found`.
@@ -225,11 +221,9 @@ fn add_scalars(ty: Option<&Type>, path: &str, node: &Node, found: &mut BTreeSet<
 }
 
 fn is_known(ty: &Type, node: &Node) -> bool {
-    match node {
-        Node::Map(fields) => fields.iter().all(|(key, value)| {
+    let mut items = node.elements().iter();
+    items.all(|item| is_known(ty.element(), item))
+        && node.members().iter().all(|(key, value)| {
             key == "$patch" || ty.field(key).is_some_and(|field| is_known(field, value))
-        }),
-        Node::List(items) => items.iter().all(|item| is_known(ty.element(), item)),
-        Node::Null | Node::Scalar { .. } => true,
-    }
+        })
 }

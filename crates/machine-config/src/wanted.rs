@@ -232,13 +232,10 @@ pub fn wanted(patches: &[ParsedPatch], machine: &TalosMachine) -> Wanted {
                 .parts
                 .iter()
                 .filter(|part| part.entry.applies_to(machine.spec.role));
-            layers.extend(parts.map(|part| {
-                (
-                    part.entry.clone(),
-                    Layer::new(said.name(), &part.value),
-                    Some(part.form()),
-                )
-            }));
+            for part in parts {
+                let layer = Layer::new(said.name(), &part.value);
+                layers.push((part.entry.clone(), layer, Some(part.form())));
+            }
             continue;
         }
         for old in on_record(machine)
@@ -262,11 +259,8 @@ pub fn wanted(patches: &[ParsedPatch], machine: &TalosMachine) -> Wanted {
                 .then(|| serde_json::json!([ichor_yaml_edit::item(&old.key)]).to_string());
             for layer in codec::layers(item.as_ref().unwrap_or(&old.value), &old.patch) {
                 if layer.patch == said.name() || (may_be_own && !is_explained()) {
-                    layers.push((
-                        layer.entry(&Entry::of(old)),
-                        Layer::new(said.name(), &layer.value),
-                        None,
-                    ));
+                    let kept = Layer::new(said.name(), &layer.value);
+                    layers.push((layer.entry(&Entry::of(old)), kept, None));
                 }
             }
         }
@@ -394,12 +388,8 @@ pub(crate) fn adds_layer_of(
         let layers = codec::layers_of(value).into_iter();
         layers.map(|layer| (layer.at, layer.value)).collect()
     };
-    let present = parts(
-        recorded
-            .get(entry)
-            .and_then(|own| boot::last_working(own))
-            .map(|(value, _)| value.as_str()),
-    );
+    let working = recorded.get(entry).and_then(|old| boot::last_working(old));
+    let present = parts(working.map(|(value, _)| value.as_str()));
     let failed = parts(failed);
     parts(wanted.get(entry).map(|(value, _)| value.as_str()))
         .iter()
@@ -493,27 +483,22 @@ pub struct Difference {
 }
 
 impl Difference {
-    fn new(
-        map: &str,
-        key: &str,
-        state: EntryState,
-        wanted: Option<&str>,
-        found: Option<&str>,
-    ) -> Self {
-        let show = |value: &str| {
-            if is_sealed(value) {
-                value.to_owned()
-            } else {
-                shown(map, key, value)
-            }
-        };
+    fn new(map: &str, key: &str, state: EntryState, wanted: Option<&str>) -> Self {
         Self {
             title: title(map, key),
-            wanted: wanted.map(show),
+            wanted: wanted.map(|value| safe_to_show(map, key, value)),
             state,
-            found: found.map(show),
+            found: None,
             adopted: false,
         }
+    }
+}
+
+fn safe_to_show(map: &str, key: &str, value: &str) -> String {
+    if is_sealed(value) {
+        value.to_owned()
+    } else {
+        shown(map, key, value)
     }
 }
 
@@ -534,13 +519,11 @@ pub fn differences(
             EntryState::TakenBack if !own.is_open() => EntryState::Staged,
             state => state,
         };
-        Difference::new(
-            &own.map,
-            &own.key,
-            state,
-            owned_value(own),
-            own.found.as_deref(),
-        )
+        let found = own.found.as_deref();
+        Difference {
+            found: found.map(|value| safe_to_show(&own.map, &own.key, value)),
+            ..Difference::new(&own.map, &own.key, state, owned_value(own))
+        }
     });
     let is_gone = |name: &String| {
         !patches
@@ -557,19 +540,14 @@ pub fn differences(
             adopted: recorded
                 .iter()
                 .any(|own| is_of(own, entry) && own.adopted_by.iter().any(is_gone)),
-            ..Difference::new(&entry.map, &entry.key, state, wanted.as_deref(), None)
+            ..Difference::new(&entry.map, &entry.key, state, wanted.as_deref())
         }
     });
     let failure = boot::active_failure(patches, machine);
     let reverted = failure.iter().flat_map(|failure| &failure.changes);
     let reverted = reverted.map(|change| {
-        Difference::new(
-            &change.map,
-            &change.key,
-            EntryState::Failed,
-            change.value.as_deref(),
-            None,
-        )
+        let value = change.value.as_deref();
+        Difference::new(&change.map, &change.key, EntryState::Failed, value)
     });
     unsettled.chain(new).chain(reverted).collect()
 }

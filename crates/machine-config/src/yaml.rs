@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use granit_parser::{Event, Options, Parser, ScalarStyle};
 use ichor_yaml_edit::{block, inline};
+use itertools::Itertools as _;
 use serde_json::Value;
 
 use crate::patch_text::PatchError;
@@ -12,6 +13,9 @@ use crate::patch_text::limits::Limit;
 /// The memory that a tree may use, with its aliases expanded.
 const MAX_BYTES: usize = 32 << 20;
 const MAX_DEPTH: usize = 110;
+
+/// The fields that identify a document.
+pub(crate) const HEADER: [&str; 3] = ["apiVersion", "kind", "name"];
 
 /// A YAML value with its aliases and merge keys resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,12 +38,76 @@ pub enum Node {
 impl Node {
     /// The value of `key` in a mapping.
     pub fn get(&self, key: &str) -> Option<&Self> {
+        let (_, node) = self.members().iter().find(|(name, _)| name == key)?;
+        Some(node)
+    }
+
+    /// The value to which `keys` lead.
+    pub fn follow(&self, keys: impl IntoIterator<Item = impl AsRef<str>>) -> Option<&Self> {
+        keys.into_iter()
+            .try_fold(self, |node, key| node.get(key.as_ref()))
+    }
+
+    /// The value at a dotted path. A missing value is null, as for Go's decoders.
+    pub fn at(&self, path: &str) -> &Self {
+        self.follow(path.split('.')).unwrap_or(&Self::Null)
+    }
+
+    /// The content of a scalar, or else an empty string.
+    pub fn string(&self) -> &str {
+        self.text().unwrap_or_default()
+    }
+
+    /// The items of a list. Other nodes have none.
+    pub fn elements(&self) -> &[Self] {
         match self {
-            Self::Map(fields) => fields
-                .iter()
-                .find(|(name, _)| name == key)
-                .map(|(_, node)| node),
-            _ => None,
+            Self::List(items) => items,
+            _ => &[],
+        }
+    }
+
+    /// The fields of a mapping. Other nodes have none.
+    pub fn members(&self) -> &[(String, Self)] {
+        match self {
+            Self::Map(fields) => fields,
+            _ => &[],
+        }
+    }
+
+    /// The fields of a mapping, or the items of a list with empty keys.
+    pub fn children(&self) -> impl Iterator<Item = (&str, &Self)> {
+        let fields = self
+            .members()
+            .iter()
+            .map(|(key, node)| (key.as_str(), node));
+        fields.chain(self.elements().iter().map(|item| ("", item)))
+    }
+
+    /// Every scalar value.
+    pub fn scalars(&self) -> Vec<&str> {
+        let below = self.children().flat_map(|(_, child)| child.scalars());
+        below.chain(self.text()).collect()
+    }
+
+    /// Whether the value is not null.
+    pub fn is_set(&self) -> bool {
+        *self != Self::Null
+    }
+
+    /// Whether Go decodes the value as true.
+    pub fn is_true(&self) -> bool {
+        ["true", "yes", "on", "y"].contains(&self.string().to_lowercase().as_str())
+    }
+
+    /// Whether the value is null or an empty string, list or map.
+    pub fn is_blank(&self) -> bool {
+        self.string().is_empty() && self.children().next().is_none()
+    }
+
+    /// Sets the value at a dotted path, unless `value` is blank.
+    pub fn put(&mut self, path: &str, value: &Self) {
+        if !value.is_blank() {
+            path.split('.').fold(self, Self::slot).clone_from(value);
         }
     }
 
@@ -89,18 +157,13 @@ impl Node {
 
     /// The approximate memory use, and the depth.
     fn extent(&self) -> (usize, usize) {
-        let add = |(bytes, depth): (usize, usize), key: &str, child: &Self| {
-            let child = child.extent();
-            (bytes + key.len() + child.0, depth.max(child.1 + 1))
-        };
-        let own = (size_of::<Self>() + self.text().map_or(0, str::len), 0);
-        match self {
-            Self::List(items) => items.iter().fold(own, |sum, item| add(sum, "", item)),
-            Self::Map(fields) => fields
-                .iter()
-                .fold(own, |sum, (key, node)| add(sum, key, node)),
-            _ => own,
+        let (mut bytes, mut depth) = (size_of::<Self>() + self.string().len(), 0);
+        for (key, child) in self.children() {
+            let (child_bytes, child_depth) = child.extent();
+            bytes += key.len() + child_bytes;
+            depth = usize::max(depth, child_depth + 1);
         }
+        (bytes, depth)
     }
 }
 
@@ -114,14 +177,11 @@ impl From<&Value> for Node {
             },
             Value::Array(items) => Self::List(items.iter().map(Self::from).collect()),
             Value::Object(map) => {
-                let mut fields: Vec<_> = map
+                let fields = map
                     .iter()
-                    .map(|(key, value)| (key.clone(), value.into()))
-                    .collect();
-                fields.sort_by_key(|(key, _)| {
-                    !["apiVersion", "kind", "name"].contains(&key.as_str())
-                });
-                Self::Map(fields)
+                    .map(|(key, value)| (key.clone(), Self::from(value)));
+                let fields = fields.sorted_by_key(|(key, _)| !HEADER.contains(&key.as_str()));
+                Self::Map(fields.collect())
             }
             _ => Self::Scalar {
                 text: value.to_string(),
@@ -164,10 +224,8 @@ pub fn parse(text: &str) -> Result<Vec<Node>, PatchError> {
             Event::MappingEnd => {
                 let (anchor, children) = open.pop().unwrap_or_default();
                 let cause = "the mapping that ends here has a duplicate key, a key that is not a string, or an invalid merge key";
-                (
-                    anchor,
-                    mapping(children).ok_or_else(|| invalid(span.start.line(), cause))?,
-                )
+                let map = mapping(children).ok_or_else(|| invalid(span.start.line(), cause))?;
+                (anchor, map)
             }
             Event::Scalar(mut text, style, anchor, tag) => {
                 // Unlike this parser, Go's adds no line break to a block that ends the text without one.
@@ -189,13 +247,8 @@ pub fn parse(text: &str) -> Result<Vec<Node>, PatchError> {
                 if plain && ["", "~", "null", "Null", "NULL"].contains(&&*text) {
                     (anchor, Node::Null)
                 } else {
-                    (
-                        anchor,
-                        Node::Scalar {
-                            text: text.into_owned(),
-                            plain,
-                        },
-                    )
+                    let text = text.into_owned();
+                    (anchor, Node::Scalar { text, plain })
                 }
             }
             Event::Alias(anchor) => (anchor, anchors.get(&anchor).ok_or(Limit::Depth)?.clone()),
@@ -266,8 +319,7 @@ pub fn render(node: &Node) -> String {
 
 /// Renders each of `documents`.
 pub fn render_all(documents: &[Node]) -> String {
-    let texts: Vec<_> = documents.iter().map(render).collect();
-    texts.join("---\n")
+    documents.iter().map(render).join("---\n")
 }
 
 pub(crate) fn render_value(value: &Value) -> String {

@@ -31,12 +31,9 @@ pub fn set(
         text = File::read(&text)?.set(document, &[path, &["image"]].concat(), &image.into())?;
     }
     let file = File::read(&text)?;
-    match file.find(Some("UnattendedInstallConfig")) {
-        Some(document) => file.set(document, &["installer", "image"], &installer.into()),
-        None => file.set(
-            file.find(None)?,
-            &["machine", "install", "image"],
-            &installer.into(),
-        ),
-    }
+    let (document, path): (_, &[&str]) = match file.find(Some("UnattendedInstallConfig")) {
+        Some(document) => (document, &["installer", "image"]),
+        None => (file.find(None)?, &["machine", "install", "image"]),
+    };
+    file.set(document, path, &installer.into())
 }

@@ -1,12 +1,13 @@
 //! Derives the configuration that a new machine starts with from those of the running machines.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use ichor_api::MachineRole;
 use ichor_machine_config::forms::{Conflict, conflicts};
 use ichor_machine_config::unknown::Unknown;
 use ichor_machine_config::{base, yaml};
+use itertools::Itertools as _;
 
 use super::endpoint;
 use crate::audit::WHOLE_LIST;
@@ -60,10 +61,7 @@ pub fn set_unknown_aside(
 /// The base for `role`, if a machine has that role. It has the most common endpoint.
 pub fn derive(all: &[Configuration], role: MachineRole) -> Result<Option<String>, Problem> {
     let mut own: Vec<_> = all.iter().filter(|own| own.role == role).collect();
-    let mut counts = HashMap::<_, usize>::new();
-    for configuration in all {
-        *counts.entry(endpoint(configuration)).or_default() += 1;
-    }
+    let counts = all.iter().counts_by(endpoint);
     own.sort_by_cached_key(|own| Reverse((own.is_complete(), counts[&endpoint(own)])));
     let Some(first) = own.first() else {
         return Ok(None);

@@ -6,7 +6,7 @@ use ichor_machine_config::yaml;
 
 use crate::problem::Problem;
 use crate::project::Project;
-use crate::tree::{Node, Tree as _};
+use crate::tree::Node;
 use crate::verify::Configuration;
 use crate::{Stdin, files, identity, placeholders};
 
@@ -34,11 +34,7 @@ pub fn load(
         let mut paths = files::yaml_files(path)?;
         paths.sort();
         for path in paths {
-            let name = path
-                .file_name()
-                .unwrap_or_default()
-                .to_string_lossy()
-                .into_owned();
+            let name = path.file_name().unwrap_or_default().display().to_string();
             let found = file(project, &path)
                 .map_err(|problem| Problem::InFile(name.clone(), Box::new(problem)))?;
             if found.is_empty() {
@@ -85,13 +81,9 @@ fn configurations(
     let mut resources: Vec<Resource> = Vec::new();
     for document in documents {
         if is_resource(&document) {
+            let node = document.at("node").text().filter(|node| !node.is_empty());
             resources.push(Resource {
-                node: document
-                    .at("node")
-                    .text()
-                    .filter(|node| !node.is_empty())
-                    .unwrap_or(stem)
-                    .to_owned(),
+                node: node.unwrap_or(stem).to_owned(),
                 id: document.at("metadata.id").string().to_owned(),
                 documents: match document.at("spec") {
                     Node::Scalar { text, .. } => yaml::parse(text)?,

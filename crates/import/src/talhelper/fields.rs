@@ -5,7 +5,7 @@ use ichor_api::MachineRole;
 use super::links;
 use crate::problem::Problem;
 use crate::project::Content;
-use crate::tree::{Node, Tree as _, deletion, document, map, plain, quoted};
+use crate::tree::{Node, deletion, document, map, plain, quoted};
 
 const LOAD_BALANCERS: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 

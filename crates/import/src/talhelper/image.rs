@@ -4,7 +4,7 @@ use ichor_upgrade::{EMPTY_SCHEMATIC, Installer};
 
 use super::{role_of, section};
 use crate::inventory::Image;
-use crate::tree::{Node, Tree as _, map, plain, quoted};
+use crate::tree::{Node, map, plain, quoted};
 use crate::variables::Variables;
 use crate::{schematic, template};
 

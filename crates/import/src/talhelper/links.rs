@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use super::fields::list;
 use crate::problem::Problem;
-use crate::tree::{Node, Tree as _, document, map, plain, quoted};
+use crate::tree::{Node, document, map, plain, quoted};
 
 pub const BOND_FIELDS: [&str; 19] = [
     "xmitHashPolicy",

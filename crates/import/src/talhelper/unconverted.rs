@@ -2,7 +2,7 @@
 
 use super::links::{BOND_FIELDS, RENAMED_BOND_FIELDS};
 use crate::project::Project;
-use crate::tree::{Node, Tree as _};
+use crate::tree::Node;
 
 /// The converted keys of the mappings under each key.
 fn converted(parent: &str) -> Option<&'static str> {

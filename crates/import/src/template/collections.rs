@@ -1,21 +1,15 @@
 //! The template functions for lists and maps.
 
+use itertools::Itertools as _;
 use serde_json::Value;
 
-use crate::tree::{Node, Tree as _, plain, quoted};
+use crate::tree::{Node, plain, quoted};
 
 /// The longest list that `until` creates.
 const MAX_ITEMS: u16 = 4096;
 
 /// `None` if the function is unknown, or does not take these arguments.
 pub fn call(name: &str, arguments: &[Node]) -> Option<Node> {
-    let kept = |items: &[Node], keep: &dyn Fn(usize, &Node) -> bool| {
-        let each = items
-            .iter()
-            .enumerate()
-            .filter(|(index, item)| keep(*index, item));
-        Node::List(each.map(|(_, item)| item.clone()).collect())
-    };
     let is_among =
         |value: &Node, items: &[Node]| items.iter().any(|item| json(item) == json(value));
     Some(match (name, arguments) {
@@ -34,15 +28,19 @@ pub fn call(name: &str, arguments: &[Node]) -> Option<Node> {
         ("concat", lists) if lists.iter().all(|list| matches!(list, Node::List(_))) => {
             Node::List(lists.iter().flat_map(Node::elements).cloned().collect())
         }
-        ("rest", [Node::List(items)]) => kept(items, &|index, _| index > 0),
+        ("rest", [Node::List(items)]) => Node::List(items.iter().skip(1).cloned().collect()),
         ("uniq", [Node::List(items)]) => {
-            kept(items, &|index, item| !is_among(item, &items[..index]))
+            Node::List(items.iter().cloned().unique_by(json).collect())
         }
         ("without", [Node::List(items), others @ ..]) => {
-            kept(items, &|_, item| !is_among(item, others))
+            let rest = items.iter().filter(|item| !is_among(item, others));
+            Node::List(rest.cloned().collect())
         }
         ("compact", [Node::List(items)]) => {
-            kept(items, &|_, item| super::functions::is_truthy(item))
+            let rest = items
+                .iter()
+                .filter(|item| super::functions::is_truthy(item));
+            Node::List(rest.cloned().collect())
         }
         ("sortAlpha", [Node::List(items)]) => {
             let mut texts = items.iter().map(Node::text).collect::<Option<Vec<_>>>()?;

@@ -6,7 +6,7 @@ use ichor_machine_config::yaml;
 use regex::Regex;
 
 use super::{Result, TemplateError, collections, versions};
-use crate::tree::{Node, Tree as _, plain, quoted};
+use crate::tree::{Node, plain, quoted};
 use crate::variables::Variables;
 
 pub fn is_truthy(value: &Node) -> bool {
@@ -46,11 +46,10 @@ pub fn call(name: &str, arguments: &[Node], variables: &mut Variables) -> Result
             node.get(key.string())
                 .or_else(|| node.elements().get(key.string().parse::<usize>().ok()?))
         })),
-        ("dig", [keys @ .., default, map]) => keys
-            .iter()
-            .try_fold(map, |node, key| node.get(key.string()))
-            .unwrap_or(default)
-            .clone(),
+        ("dig", [keys @ .., default, map]) => {
+            let found = map.follow(keys.iter().map(Node::string));
+            found.unwrap_or(default).clone()
+        }
         ("list", items) => Node::List(items.to_vec()),
         ("first", [Node::List(items)]) => or_null(items.first()),
         ("last", [Node::List(items)]) => or_null(items.last()),

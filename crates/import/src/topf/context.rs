@@ -6,7 +6,7 @@ use ichor_upgrade::{EMPTY_SCHEMATIC, FactoryRepository};
 
 use crate::inventory::Image;
 use crate::project::Project;
-use crate::tree::{Node, Tree as _, plain, quoted, reencode, take};
+use crate::tree::{Node, plain, quoted, reencode, take};
 use crate::{files, schematic, template};
 
 /// Text fields of both the cluster and a node: the name in a template, and that in `topf.yaml`.

@@ -263,12 +263,8 @@ fn add_plugins(config: &Config, kinds: &BTreeSet<String>, found: &mut Vec<(Strin
             let ty = schema::newest().child(kind).child(member);
             for (key, value) in item[member].as_object().into_iter().flatten() {
                 if !["apiVersion", "kind"].contains(&key.as_str()) {
-                    collect(
-                        ty.child(key),
-                        &format!("{LEGACY}.{path}.{key}"),
-                        value,
-                        found,
-                    );
+                    let path = format!("{LEGACY}.{path}.{key}");
+                    collect(ty.child(key), &path, value, found);
                 }
             }
             found.push((path, Value::Null));

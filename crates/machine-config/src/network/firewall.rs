@@ -11,7 +11,6 @@ use serde_json::Value;
 
 use super::{Check, Host, Surroundings, items};
 use crate::config::Config;
-use crate::merge::{self, Rules};
 use crate::record::{codec, owned_value};
 use crate::risk::covers;
 use crate::schema::LEGACY;
@@ -146,11 +145,10 @@ impl Firewall {
 
     /// The part of the firewall that `wanted` sets. `None` if a Secret holds some of it.
     pub fn wanted(machine: &TalosMachine, wanted: &Wanted) -> Option<Self> {
-        let values = wanted.iter();
-        Self::patched(
-            machine,
-            values.map(|(entry, (value, _))| (entry.clone(), value.as_str())),
-        )
+        let values = wanted
+            .iter()
+            .map(|(entry, (value, _))| (entry.clone(), value.as_str()));
+        Self::patched(machine, values)
     }
 
     fn patched<'v>(
@@ -167,16 +165,12 @@ impl Firewall {
         let mut config = Config::blank();
         for (entry, value) in values.filter(|(entry, _)| is_read(entry)) {
             let recorded = on_record(machine).iter().find(|old| is_of(old, &entry));
-            let original = recorded.and_then(|old| old.before.clone());
-            let layers = codec::layers(value, "")
-                .into_iter()
-                .map(|layer| layer.value);
-            let mut merged = None;
-            for layer in original.into_iter().chain(layers) {
-                let patch = codec::decode(&entry, &codec::open(&layer, None).ok()?);
-                merged = merge::apply(entry.ty(), merged, &patch, Rules::Talos);
+            let original = recorded.and_then(|old| old.before.as_deref());
+            if codec::is_sealed(value) || original.is_some_and(codec::is_sealed) {
+                return None;
             }
-            config.set(&entry, merged);
+            let base = codec::merged(&entry, None, original);
+            config.set(&entry, codec::merged(&entry, base, Some(value)));
         }
         Some(Self::of(&config))
     }

@@ -20,21 +20,14 @@ use crate::{ParsedPatch, Seal};
 const LINKS: &str = "BondConfig BridgeConfig LinkConfig VLANConfig VRFConfig WireguardConfig";
 
 /// Something that only one machine can have.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub enum Identity {
     /// A static address.
+    #[display("the address {_0}")]
     Address(IpAddr),
     /// A host name, in lowercase.
+    #[display("the host name {}", printable(_0))]
     HostName(String),
-}
-
-impl std::fmt::Display for Identity {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Address(address) => write!(f, "the address {address}"),
-            Self::HostName(name) => write!(f, "the host name {}", printable(name)),
-        }
-    }
 }
 
 impl Identity {

@@ -106,13 +106,9 @@ impl Setting {
 
 /// The values of a `deviceSelector` that are no patterns.
 fn selected_names(selector: &Value) -> Vec<String> {
-    let values = selector
-        .as_object()
-        .into_iter()
-        .flat_map(|map| map.values());
-    let exact = values
-        .filter_map(Value::as_str)
-        .filter(|text| !text.contains('*'));
+    let values = selector.as_object().into_iter().flatten();
+    let texts = values.filter_map(|(_, value)| value.as_str());
+    let exact = texts.filter(|text| !text.contains('*'));
     exact.map(str::to_owned).collect()
 }
 

@@ -59,11 +59,8 @@ fn subtract<'l>(
 
 /// `original` with Talos' defaults in place of the values of `layers`.
 pub(super) fn without(slot: Slot<'_>, original: &Content, layers: &[Layer]) -> Content {
-    slot.refill(
-        &subtract(slot, original, layers),
-        default(slot).as_ref(),
-        layers,
-    )
+    let rest = subtract(slot, original, layers);
+    slot.refill(&rest, default(slot).as_ref(), layers)
 }
 
 /// Whether the patch sets the entry, even if another patch overrides it.

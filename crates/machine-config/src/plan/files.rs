@@ -133,16 +133,11 @@ fn uses_any(planner: &Planner<'_>, entry: &Entry, files: &BTreeSet<PathBuf>) -> 
 /// Whether applying `entry` without `user` could break their component, or lock its users out.
 fn belongs_with(planner: &Planner<'_>, entry: &Entry, user: &Entry) -> bool {
     let authors = |entry: &Entry| -> BTreeSet<_> {
-        let new = planner.wanted.get(entry).map(|(value, by)| (value, by));
-        let old = planner
-            .recorded
-            .get(entry)
-            .map(|old| (&old.value, &old.patch));
-        let layers = new
-            .into_iter()
-            .chain(old)
-            .flat_map(|(value, by)| codec::layers(value, by));
-        layers.map(|layer| layer.patch).collect()
+        let mut layers = codec::wanted_layers(planner.wanted.get(entry));
+        if let Some(old) = planner.recorded.get(entry) {
+            layers.extend(codec::layers(&old.value, &old.patch));
+        }
+        layers.into_iter().map(|layer| layer.patch).collect()
     };
     let is_replaced = user.key == REPLACES_OIDC && is_being_replaced(planner, entry);
     component(entry) == component(user)

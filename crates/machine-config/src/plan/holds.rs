@@ -155,7 +155,7 @@ pub(super) fn check(
     own: &Ownership<'_>,
     paths: &[String],
 ) -> Result<(), Held> {
-    let (entry, context) = (own.slot.entry, planner.store.context);
+    let (slot, entry, context) = (own.slot, own.slot.entry, planner.store.context);
     let needs = |value| risk::needs_talos(entry, value, context.talos_version);
     if let Some(version) = own
         .target
@@ -192,20 +192,16 @@ pub(super) fn check(
         return Err(Held::Protected(crate::title(path, "")));
     }
     // Restoring a value needs no consent. Removing an adopted value is no restoration.
-    let patched = own.slot.differing(&own.original, &own.target);
+    let patched = slot.differing(&own.original, &own.target);
     let requested = || {
         paths
             .iter()
             .filter(|path| !own.adopted_by.is_empty() || patched.contains(path))
     };
-    if !context.machine.is_control_plane() && own.target.value.is_some() {
-        let is_set = |label: &str| {
-            !entry.key.is_empty()
-                || own
-                    .target
-                    .get()
-                    .is_some_and(|labels| labels.get(label).is_some())
-        };
+    if !context.machine.is_control_plane()
+        && let Some(target) = own.target.get()
+    {
+        let is_set = |label: &str| !entry.key.is_empty() || target.get(label).is_some();
         if requested()
             .filter_map(|path| path.strip_prefix("machine.nodeLabels."))
             .any(|label| is_set(label) && !checks::kubelet_may_set(label))
@@ -227,16 +223,11 @@ pub(super) fn check(
         // The last patch that changes the path must consent. If none does, an adopted value is dropped.
         let (mut value, mut author) = (own.original.clone(), None);
         for layer in &layers {
-            let next = own
-                .slot
+            let next = slot
                 .apply(&value, [layer])
                 .unwrap_or_else(|_| value.clone());
-            if own
-                .slot
-                .differing(&value, &next)
-                .iter()
-                .any(|path| is_within(path, guard) && paths.contains(path))
-            {
+            let mut changed = slot.differing(&value, &next).into_iter();
+            if changed.any(|path| is_within(&path, guard) && paths.contains(&path)) {
                 author = Some(&layer.patch);
             }
             value = next;
@@ -302,9 +293,8 @@ fn deleted_with_missing_document(planner: &Planner<'_>, entry: &Entry) -> Option
         .iter()
         .find(|(path, ..)| entry.is_container() && entry.map == *path)?;
     let document = Entry::new(*kind, "");
-    let is_deleted = codec::layers(&planner.wanted.get(&document)?.0, "")
-        .iter()
-        .any(|layer| layer.value == ABSENT);
+    let layers = codec::wanted_layers(planner.wanted.get(&document));
+    let is_deleted = layers.iter().any(|layer| layer.value == ABSENT);
     let existed = planner.store.config.find(kind, "").is_some()
         || planner
             .recorded

@@ -116,11 +116,7 @@ pub(super) fn label_step(
     let is_recorded =
         old.is_some_and(|old| old.value == new.value && old.patch.is_empty() == wanted.is_none());
     let is_configured = actual.value.is_some() && actual == target;
-    if is_configured
-        && store
-            .patch(&new.patch)
-            .is_some_and(|said| said.patch.spec.adopt)
-    {
+    if is_configured && store.adopts(&new.patch) {
         new.adopted_by.push(new.patch.clone());
     }
     // Talos would keep trying to set its own value.
@@ -167,15 +163,12 @@ pub(super) fn changes(
 
 /// Checks a change to the taints of a running worker.
 pub(super) fn check_taints(planner: &Planner<'_>, own: &Ownership<'_>) -> Result<(), Held> {
-    let entry = own.slot.entry;
-    let (now, target) = (
-        taints(entry, own.actual.get()),
-        taints(entry, own.target.get()),
-    );
+    let [now, target, original] = [&own.actual, &own.target, &own.original]
+        .map(|content| taints(own.slot.entry, content.get()));
     if now == target || planner.boot.is_none() || planner.store.context.machine.is_control_plane() {
         return Ok(());
     }
-    check_new_taints(&target, &(&now | &taints(entry, own.original.get())))
+    check_new_taints(&target, &(&now | &original))
 }
 
 /// `known` are the taints that the machine has, or had before any patch.
@@ -238,11 +231,7 @@ pub(super) fn keep_earlier_holds(store: &Store<'_>, held: &mut Vec<HeldChange>) 
         let is_unreadable = store
             .patch(&old.patch)
             .is_some_and(|said| said.entries.is_err());
-        if is_unreadable
-            && !held
-                .iter()
-                .any(|new| (&new.map, &new.key) == (&old.map, &old.key))
-        {
+        if is_unreadable && !super::has_entry(held, &Entry::new(&old.map, &old.key)) {
             held.push(old.clone());
         }
     }

@@ -273,21 +273,14 @@ impl<'s> Ownership<'s> {
         let (Some(reverted), Ok(failed)) = (self.replaced.last(), self.merged(Some(value))) else {
             return false;
         };
-        let ours = [
-            self.slot.differing(&self.original, &failed),
-            self.slot.differing(&self.original, reverted),
-        ]
-        .concat();
-        let original = self.rebased(reverted);
-        if self
-            .slot
-            .differing(reverted, &self.actual)
-            .iter()
-            .any(|path| ours.contains(path))
-            || self.original.value.is_none()
-        {
+        let ours = [&failed, reverted]
+            .map(|content| self.slot.differing(&self.original, content))
+            .concat();
+        let edited = self.slot.differing(reverted, &self.actual);
+        if edited.iter().any(|path| ours.contains(path)) || self.original.value.is_none() {
             return false;
         }
+        let original = self.rebased(reverted);
         (self.original, self.replaced) = (original, vec![self.actual.clone()]);
         true
     }

@@ -69,10 +69,10 @@ pub(super) struct Step {
 }
 
 impl Step {
-    /// A step that changes neither the machine nor the record.
-    pub fn keeping(record: Option<&ConfigurationEntry>) -> Self {
+    /// A step that leaves the machine as it is.
+    pub fn keeping(record: Option<ConfigurationEntry>) -> Self {
         Self {
-            record: record.cloned(),
+            record,
             ..Self::default()
         }
     }
@@ -109,10 +109,7 @@ impl<'p> Planner<'p> {
             .zip(wanted)
             .and_then(|(old, wanted)| self.unchanged(entry, old, wanted))
         {
-            return Ok(Step {
-                record: Some(record),
-                ..Step::default()
-            });
+            return Ok(Step::keeping(Some(record)));
         }
         if old.is_some_and(|old| {
             old.version.is_none() || (is_secret(old) && self.store.context.seal.is_none())
@@ -214,12 +211,9 @@ impl<'p> Planner<'p> {
                     && super::data::changes_keys(self.store.context, entry, &paths));
             if previous.is_none() && needs_boot {
                 let patch = old.map_or(&new.patch, |old| &old.patch);
-                previous = Some(slot.previous(
-                    &ownership.original,
-                    &ownership.now,
-                    old.map(|old| old.value.as_str()),
-                    patch,
-                )?);
+                let known = old.map(|old| old.value.as_str());
+                previous =
+                    Some(slot.previous(&ownership.original, &ownership.now, known, patch)?);
                 at_boot = true;
             }
             let effect = match old {
@@ -317,17 +311,12 @@ impl<'p> Planner<'p> {
             .as_ref()
             .and_then(|previous| ownership.merged(previous.value.as_deref()).ok());
         let needed: Vec<_> = running.iter().chain([&ownership.original]).collect();
-        new.saved = ownership
-            .slot
-            .save(&needed, &[&ownership.actual, &ownership.target])?;
-        new.before = ownership.slot.close(&ownership.original)?;
+        let slot = ownership.slot;
+        new.saved = slot.save(&needed, &[&ownership.actual, &ownership.target])?;
+        new.before = slot.close(&ownership.original)?;
         for content in replaced {
-            new.replaces.push(
-                ownership
-                    .slot
-                    .close(content)?
-                    .unwrap_or_else(|| ABSENT.to_owned()),
-            );
+            let text = slot.close(content)?;
+            new.replaces.push(text.unwrap_or_else(|| ABSENT.to_owned()));
         }
         new.boot_id = previous.as_ref().and(self.boot).map(str::to_owned);
         new.previous = previous;

@@ -59,11 +59,9 @@ pub(super) fn conclude(
     if plan.trial == Trial::Runs {
         order = running.documents();
         changes.sort_by_key(|(entry, _)| running.find(&entry.map, &entry.key));
-        values.extend(
-            changes
-                .iter()
-                .map(|(entry, _)| (entry.clone(), running.get(entry))),
-        );
+        for (entry, _) in &changes {
+            values.push((entry.clone(), running.get(entry)));
+        }
     }
     let text = write(store.config, text, values)?;
     plan.text = Some(super::order::arrange(text, &order)?);

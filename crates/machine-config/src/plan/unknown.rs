@@ -3,12 +3,11 @@
 //! Such a setting may act only at a boot. At most one machine per role, the canary, therefore has a
 //! value with which no machine has booted.
 
-use std::collections::BTreeSet;
-
 use ichor_api::TalosMachine;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_rules::availability::is_off;
 use ichor_rules::unique::is_of_one_cluster;
+use itertools::Itertools as _;
 use kube::ResourceExt as _;
 use serde_json::Value;
 
@@ -45,8 +44,8 @@ fn settings(context: &Context<'_>, entry: &Entry, value: &str, patch: &str) -> V
 /// The names of the unknown kinds and fields in a recorded value.
 pub(super) fn names(context: &Context<'_>, recorded: &ConfigurationEntry) -> Vec<String> {
     let all = settings(context, &Entry::of(recorded), &recorded.value, "");
-    let names: BTreeSet<_> = all.into_iter().map(|setting| setting.name).collect();
-    names.into_iter().collect()
+    let names = all.into_iter().map(|setting| setting.name);
+    names.sorted().dedup().collect()
 }
 
 /// Whether an earlier release applied the value as an unknown one. This release may merge it differently.

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use crate::config::leaves;
 use crate::entry::Entry;
 use crate::merge::{self, Rules, deletion};
 use crate::risk::{self, Sensitivity};
@@ -227,12 +228,8 @@ impl LongStrings {
 
 /// The hashes in a shortened value.
 pub(crate) fn hashes(value: Option<&Value>) -> BTreeSet<&str> {
-    match value {
-        Some(Value::String(text)) if text.starts_with(HASH) => [text.as_str()].into(),
-        Some(Value::Array(items)) => items.iter().map(Some).flat_map(hashes).collect(),
-        Some(Value::Object(map)) => map.values().map(Some).flat_map(hashes).collect(),
-        _ => BTreeSet::new(),
-    }
+    let texts = value.into_iter().flat_map(leaves).filter_map(Value::as_str);
+    texts.filter(|text| text.starts_with(HASH)).collect()
 }
 
 fn each_string(value: &mut Value, visit: &mut dyn FnMut(&mut String)) {

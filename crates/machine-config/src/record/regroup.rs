@@ -4,10 +4,10 @@
 //! combines the records below it, and splits them again, so that no former value is lost.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 use ichor_api::machine::{ConfigurationEntry, EntryState};
-use serde_json::{Map, Value, json};
+use itertools::Itertools as _;
+use serde_json::{Value, json};
 
 use super::codec::{self, KeyError};
 use super::slot::{Content, DELETED_PATCH, Slot, Store};
@@ -35,21 +35,18 @@ pub(crate) fn regroup<'r>(
         let whole = record.to_mut().remove(index);
         let entry = Entry::of(&whole);
         let values = history(store.slot(&entry, Some(&whole)), &whole)?;
-        let keys: BTreeSet<_> = values
-            .iter()
-            .filter_map(|content| content.get()?.as_object())
-            .flat_map(Map::keys)
-            .collect();
+        let keys = config::keys_of(&values.each_ref().map(Content::get));
         for key in keys.into_iter().filter(|key| !key.is_empty()) {
             let values = values
                 .each_ref()
                 .map(|content| content.get()?.get(key).cloned());
-            record.to_mut().extend(derive(
+            let part = derive(
                 store,
                 &entry.child(key),
                 std::slice::from_ref(&whole),
                 values,
-            )?);
+            )?;
+            record.to_mut().extend(part);
         }
     }
     for entry in wanted.keys().filter(|entry| entry.is_container()) {
@@ -57,19 +54,14 @@ pub(crate) fn regroup<'r>(
             .to_mut()
             .extract_if(.., |own| entry.contains(&Entry::of(own)))
             .collect();
-        let actual = store
-            .slot(entry, None)
-            .actual()
-            .value
-            .unwrap_or_else(|| json!({}));
+        let actual = store.slot(entry, None).actual().value;
+        let actual = actual.unwrap_or_else(|| json!({}));
         let mut values = [actual.clone(), actual.clone(), actual];
         for part in &parts {
             let below = Entry::of(part);
             let steps = &below.steps()[entry.steps().len()..];
-            for (whole, content) in values
-                .iter_mut()
-                .zip(history(store.slot(&below, Some(part)), part)?)
-            {
+            let contents = history(store.slot(&below, Some(part)), part)?;
+            for (whole, content) in values.iter_mut().zip(contents) {
                 config::remove(whole, steps);
                 if let Some(value) = content.value {
                     config::insert(whole, steps, value);
@@ -154,11 +146,8 @@ fn derive(
     let mut new = applied(entry, &slot.exactly(&actual, patch)?, patch);
     new.before = slot.close(&original)?;
     new.saved = slot.save(&[&original, &running], &[&actual])?;
-    let adopters: BTreeSet<_> = sources
-        .iter()
-        .flat_map(|own| own.adopted_by.clone())
-        .collect();
-    new.adopted_by = adopters.into_iter().collect();
+    let adopters = sources.iter().flat_map(|source| &source.adopted_by);
+    new.adopted_by = adopters.cloned().sorted().dedup().collect();
     if running != actual {
         let previous = new
             .previous

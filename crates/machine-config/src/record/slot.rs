@@ -180,13 +180,11 @@ impl Slot<'_> {
 
     /// Reads a value that [`close`](Self::close) wrote.
     pub fn open(&self, text: Option<&str>) -> Result<Content, KeyError> {
-        let text = text
-            .filter(|text| *text != ABSENT)
-            .map(|text| codec::open(text, self.store.context.seal));
-        Ok(self.content(
-            text.transpose()?
-                .map(|text| codec::decode(self.entry, &text)),
-        ))
+        let Some(text) = text.filter(|text| *text != ABSENT) else {
+            return Ok(self.content(None));
+        };
+        let text = codec::open(text, self.store.context.seal)?;
+        Ok(self.content(Some(codec::decode(self.entry, &text))))
     }
 
     /// Writes a value that was found on the machine, encrypted if it may be secret.
@@ -205,10 +203,8 @@ impl Slot<'_> {
     }
 
     pub fn seal(&self, text: &str) -> Result<String, KeyError> {
-        Ok(codec::sealed(
-            text,
-            self.store.context.seal.ok_or(KeyError::Unavailable)?,
-        ))
+        let seal = self.store.context.seal.ok_or(KeyError::Unavailable)?;
+        Ok(codec::sealed(text, seal))
     }
 
     /// Encrypted copies of the long strings of `needed` that are missing from one of `present`.
@@ -234,15 +230,9 @@ impl Slot<'_> {
     fn patch(&self, layer: &Layer) -> Result<Value, KeyError> {
         let below = layer.entry(self.entry);
         let value = codec::decode(&below, &codec::open(&layer.value, self.store.context.seal)?);
+        let (steps, depth) = (below.steps(), self.entry.steps().len());
         let mut patch = Value::Null;
-        config::insert(
-            &mut patch,
-            below
-                .steps()
-                .get(self.entry.steps().len()..)
-                .unwrap_or_default(),
-            value,
-        );
+        config::insert(&mut patch, steps.get(depth..).unwrap_or_default(), value);
         Ok(patch)
     }
 
@@ -257,12 +247,8 @@ impl Slot<'_> {
             let replaces = self.rules == Rules::Legacy
                 && self.entry.is_document()
                 && codec::is_sealed(&layer.value);
-            value = merge::apply(
-                self.ty,
-                value.filter(|_| !replaces),
-                &self.patch(layer)?,
-                self.rules,
-            );
+            let below = value.filter(|_| !replaces);
+            value = merge::apply(self.ty, below, &self.patch(layer)?, self.rules);
         }
         Ok(self.content(value))
     }
@@ -392,12 +378,8 @@ impl Slot<'_> {
     /// format added one to a block scalar at the very end of a patch.
     pub fn same_lines(&self, a: &Content, b: &Content) -> bool {
         let text = |content: &Content| {
-            Some(
-                self.store
-                    .expanded(content.get()?)?
-                    .to_string()
-                    .replace("\\n\"", "\""),
-            )
+            let value = self.store.expanded(content.get()?)?;
+            Some(value.to_string().replace("\\n\"", "\""))
         };
         text(a).is_some_and(|a| Some(a) == text(b))
     }
