@@ -143,17 +143,19 @@ fn boxed<F>(create: impl FnOnce() -> F) -> std::pin::Pin<Box<F>> {
 
 impl Command {
     /// Runs a command that needs no cluster. Returns `None` for any other command.
-    pub fn run_offline(
+    pub async fn run_offline(
         &self,
         namespace: Option<&str>,
         env: &Env,
         io: &mut Io<'_>,
     ) -> Option<Result<u8, Error>> {
         Some(match self {
+            Self::Check(args) => Box::pin(check::run(args, env, io)).await,
             Self::Completion(args) => completion::run(args, io),
             Self::Version(args) if args.client => version::client_only(io),
             Self::Config(args) => match &args.action {
                 ConfigAction::Import(args) => config::import::run(args, namespace, env, io),
+                ConfigAction::Render(args) => Box::pin(config::render::run(args, env, io)).await,
                 ConfigAction::CleanBase(args) => config::clean_base::run(args, io),
                 _ => return None,
             },

@@ -37,6 +37,7 @@ pub use self::edit::Prepared;
 pub use self::error::{Cause, Error};
 pub(crate) use self::files::KUSTOMIZATIONS;
 pub use self::past::{Commit, Earlier, Past, UNDO};
+pub(crate) use self::patch::steps;
 pub use self::publish::{Description, Outcome, requests};
 pub use self::remote::Remote;
 pub use self::request::{Host, PullRequest, Secret};
@@ -56,7 +57,8 @@ pub struct Access {
 }
 
 /// Identifies the object to change.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{kind} {namespace}/{name}")]
 pub struct Object {
     /// API group.
     pub group: String,
@@ -66,12 +68,6 @@ pub struct Object {
     pub namespace: String,
     /// Name.
     pub name: String,
-}
-
-impl std::fmt::Display for Object {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {}/{}", self.kind, self.namespace, self.name)
-    }
 }
 
 /// A field and its new value.
@@ -151,6 +147,12 @@ fn without_empty(value: &Value) -> Value {
         }
         scalar => scalar.clone(),
     }
+}
+
+/// The kind and name of a manifest, such as `TalosMachine cp-1`.
+pub(crate) fn title(object: &Value) -> String {
+    let [kind, name] = ["/kind", "/metadata/name"].map(|at| ichor_k8s::json::text(object, at));
+    format!("{kind} {name}")
 }
 
 /// The items of a list, or none if `value` is not a list.

@@ -64,13 +64,11 @@ pub fn run(args: Vec<OsString>, env: &Env, io: &mut Io<'_>) -> u8 {
             "Warning: {word} is read as a name. To select that mode, use --dry-run={word}."
         ));
     }
-    let cli = match cli::parsed(command, args) {
-        Ok(mut cli) => {
-            cli.connection.drop_empty();
-            cli
-        }
+    let mut cli = match cli::parsed(command, args) {
+        Ok(cli) => cli,
         Err(error) => return usage(&error, io),
     };
+    cli.connection.drop_empty();
     let code = execute(&cli, env, io).unwrap_or_else(|error| io.fail(&error));
     let Some(lost) = io.lost() else { return code };
     let lost = format!(
@@ -120,27 +118,12 @@ fn execute(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
             env,
         ));
     }
-    if let Some(result) = cli
-        .command
-        .run_offline(cli.connection.namespace.as_deref(), env, io)
-    {
-        return result;
-    }
     // One thread is enough, because commands mostly wait for responses.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| Error::failed(format!("failed to start the async runtime: {error}")))?;
-    let code = match &cli.command {
-        // These need no cluster, but wait for git and kubectl.
-        Command::Check(args) => runtime.block_on(commands::check::run(args, env, io)),
-        Command::Config(config)
-            if let commands::config::ConfigAction::Render(args) = &config.action =>
-        {
-            runtime.block_on(commands::config::render::run(args, env, io))
-        }
-        _ => runtime.block_on(connected(cli, env, io)),
-    };
+    let code = runtime.block_on(perform(cli, env, io));
     // Do not wait for a running credential plugin or DNS lookup.
     runtime.shutdown_background();
     code
@@ -151,7 +134,12 @@ fn select_format(cli: &Cli, io: &mut Io<'_>) -> Result<(), Error> {
     io.require_format(cli.command.formats(), &cli.name)
 }
 
-async fn connected(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
+/// Connects only if the command needs the cluster.
+async fn perform(cli: &Cli, env: &Env, io: &mut Io<'_>) -> Result<u8, Error> {
+    let namespace = cli.connection.namespace.as_deref();
+    if let Some(result) = cli.command.run_offline(namespace, env, io).await {
+        return result;
+    }
     let resolved = kubeconfig::resolve(&cli.connection, env, io.in_is_terminal).await?;
     let timeout = cli.connection.request_timeout.unwrap_or_default();
     let session = Session::connect(resolved, timeout, cli.output.verbosity)?;
@@ -173,12 +161,11 @@ pub async fn dispatch(
     io.here = session.here();
     session.interactive = io.is_interactive();
     session.report_to(io);
-    let outcome = cli.command.run(&session, io).await;
-    if let Err(error) = &outcome {
-        output::blocked(io, error);
-    }
-    let outcome = match outcome {
-        Err(error) => Err(access::explained(&session, error).await),
+    let outcome = match cli.command.run(&session, io).await {
+        Err(error) => {
+            output::blocked(io, &error);
+            Err(access::explained(&session, error).await)
+        }
         done => done,
     };
     io.print_notes();

@@ -1,13 +1,13 @@
 //! Looks up the completion candidates of arguments in the cluster and the kubeconfig.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::time::Duration;
 
 use clap::FromArgMatches as _;
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use futures::future::join_all;
+use itertools::Itertools as _;
 
 use crate::client::flags::{ConnectionFlags, Timeout};
 use crate::client::kinds::{self, Kind};
@@ -64,15 +64,8 @@ fn matching<T: Into<CompletionCandidate>>(
     all: impl IntoIterator<Item = T>,
 ) -> Vec<CompletionCandidate> {
     let current = current.to_string_lossy();
-    all.into_iter()
-        .map(Into::into)
-        .filter(|candidate: &CompletionCandidate| {
-            candidate
-                .get_value()
-                .to_string_lossy()
-                .starts_with(current.as_ref())
-        })
-        .collect()
+    let fits = |c: &CompletionCandidate| c.get_value().to_string_lossy().starts_with(&*current);
+    all.into_iter().map(Into::into).filter(fits).collect()
 }
 
 /// The objects of one type in the namespace.
@@ -123,14 +116,13 @@ fn names(current: &OsStr, bare: &[Kind], typed: &[Kind]) -> Vec<CompletionCandid
         Some((kind, _)) => (format!("{kind}/"), Vec::from_iter(Kind::find(kind, typed))),
         None => (String::new(), bare.to_vec()),
     };
-    let mut found = ask(async |session| {
+    let found = ask(async |session| {
         let lists = join_all(kinds.iter().map(|kind| objects(session, *kind))).await;
         Ok(lists.into_iter().flatten().flatten().collect::<Vec<_>>())
     });
     // A Node usually has the name of its machine.
-    let mut seen = BTreeSet::new();
-    found.retain(|candidate| seen.insert(candidate.get_value().to_owned()));
-    matching(current, found.into_iter().map(|c| c.add_prefix(&prefix)))
+    let found = found.into_iter().unique_by(|c| c.get_value().to_owned());
+    matching(current, found.map(|c| c.add_prefix(&prefix)))
 }
 
 /// Completes the names of `kinds`, with or without `TYPE/`.

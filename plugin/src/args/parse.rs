@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use ichor_api::MachineRole;
+use itertools::Itertools as _;
 use k8s_openapi::jiff::{Span, SpanRelativeTo};
 
 use crate::client::kinds::{self, Kind, Named, Object, check_name};
@@ -21,11 +22,8 @@ pub fn parse_named(text: &str, kinds: &[Kind]) -> Result<Named, String> {
         return Ok(Named { name, kind: None });
     };
     let found = Kind::find(kind, kinds).ok_or_else(|| {
-        let valid: Vec<_> = kinds.iter().map(ToString::to_string).collect();
-        format!(
-            "unsupported resource type {kind:?}; expected one of: {}",
-            valid.join(", ")
-        )
+        let valid = kinds.iter().join(", ");
+        format!("unsupported resource type {kind:?}; expected one of: {valid}")
     })?;
     Ok(Named {
         name: check_name(name)?,

@@ -41,6 +41,17 @@ pub struct OverrideFlag {
     pub override_: bool,
 }
 
+/// The flags of a command whose change can go through Git, and whose work can be followed.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct GatedFlags {
+    #[command(flatten)]
+    pub follow: WatchFlag,
+    #[command(flatten)]
+    pub git: OverrideFlag,
+    #[command(flatten)]
+    pub write: WriteFlags,
+}
+
 /// How soon an overridden patch reaches the machines.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct UrgencyFlags {

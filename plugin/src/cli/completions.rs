@@ -6,8 +6,8 @@
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-use clap::{CommandFactory as _, ValueHint};
-use clap_complete::engine::CompletionCandidate;
+use clap::{CommandFactory as _, ValueEnum as _, ValueHint};
+use clap_complete::engine;
 
 use crate::args::complete::remember;
 use crate::cli::Cli;
@@ -23,13 +23,19 @@ const DEFAULT: u8 = 0;
 
 /// Prints completions for kubectl. `words` follow `kubectl ichor`; the last one is being completed.
 pub fn answer_kubectl(words: &[OsString], env: &Env, io: &mut Io<'_>) -> u8 {
+    if wants_a_file(words) {
+        io.out_lines([format!(":{DEFAULT}")]);
+        return exit::DONE;
+    }
     let current = words.last().cloned().unwrap_or_default();
     let mut line: Vec<OsString> = vec!["kubectl-ichor".into()];
     line.extend(words.iter().cloned());
     if words.is_empty() {
         line.push(OsString::new());
     }
-    let candidates = candidates(line, env);
+    remember(Cli::command(), &line, env);
+    let last = line.len() - 1;
+    let candidates = engine::complete(&mut Cli::command(), line, last, None).unwrap_or_default();
     // For an empty word, clap also offers every flag. Hide flags until the user types a dash.
     let only_words = !current.to_string_lossy().starts_with('-');
     // After `--flag=`, kubectl expects only the value.
@@ -50,11 +56,7 @@ pub fn answer_kubectl(words: &[OsString], env: &Env, io: &mut Io<'_>) -> u8 {
             }
         })
         .collect();
-    let files = wants_a_file(words);
-    if files {
-        lines.clear();
-    }
-    lines.push(format!(":{}", if files { DEFAULT } else { NO_FILES }));
+    lines.push(format!(":{NO_FILES}"));
     io.out_lines(lines);
     exit::DONE
 }
@@ -78,20 +80,12 @@ fn wants_a_file(words: &[OsString]) -> bool {
     before.is_some_and(|word| has_path_flag(&Cli::command(), &word.to_string_lossy()))
 }
 
-fn candidates(line: Vec<OsString>, env: &Env) -> Vec<CompletionCandidate> {
-    let last = line.len().saturating_sub(1);
-    remember(Cli::command(), &line, env);
-    clap_complete::engine::complete(&mut Cli::command(), line, last, None).unwrap_or_default()
-}
-
 /// Prints completions for a shell's script. Returns `None` if the caller is not such a script.
 pub fn answer_shell(args: &[OsString], env: &Env, io: &mut Io<'_>) -> Option<u8> {
     let name = env.get(SHELL_VARIABLE)?;
     let stem = Path::new(name).file_stem()?.to_string_lossy().into_owned();
-    let completer = [Shell::Bash, Shell::Zsh, Shell::Fish, Shell::Powershell]
-        .into_iter()
-        .map(shell)
-        .find(|shell| shell.is(&stem))?;
+    let mut completers = Shell::value_variants().iter().copied().map(shell);
+    let completer = completers.find(|shell| shell.is(&stem))?;
     let line: Vec<OsString> = args
         .iter()
         .skip_while(|word| *word != OsStr::new("--"))

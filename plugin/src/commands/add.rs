@@ -8,9 +8,10 @@ use clap::builder::NonEmptyStringValueParser;
 use futures::future::OptionFuture;
 use ichor_api::conditions::READY;
 use ichor_api::machine::ClusterReference;
-use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosMachineSpec};
+use ichor_api::{MachineRole, TalosMachine, TalosMachineSpec};
 use ichor_k8s::conditions::node_condition;
 use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::actions::gated::{self, Batch};
@@ -19,7 +20,7 @@ use crate::actions::write::addition::{Addition, NewObject};
 use crate::args::cluster::OfFlag;
 use crate::args::examples;
 use crate::args::parse::{self, parse_label};
-use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
+use crate::args::write::GatedFlags;
 use crate::client::access;
 use crate::client::kinds;
 use crate::client::resources::{self, name_of};
@@ -65,11 +66,7 @@ pub struct AddArgs {
     #[command(flatten)]
     pub scope: OfFlag,
     #[command(flatten)]
-    pub follow: WatchFlag,
-    #[command(flatten)]
-    pub git: OverrideFlag,
-    #[command(flatten)]
-    pub write: WriteFlags,
+    pub flags: GatedFlags,
 }
 
 /// One run of the command.
@@ -96,7 +93,23 @@ pub async fn run(session: &Session, args: &AddArgs, io: &mut Io<'_>) -> Result<u
         .as_ref()
         .or(running)
         .or(configures.then_some(&args.name));
-    let machine = machine(args, &cluster, node_name.cloned(), &session.namespace);
+    let spec = TalosMachineSpec {
+        cluster_ref: ClusterReference {
+            name: name_of(&cluster.metadata).to_owned(),
+        },
+        role: args.role,
+        approved: false,
+        rejected: false,
+        address: args.address.clone(),
+        node_name: node_name.cloned(),
+        join: None,
+        replace_member: None,
+        drain: None,
+    };
+    let mut machine = TalosMachine::new(&args.name, spec);
+    machine.metadata.namespace = Some(session.namespace.clone());
+    machine.metadata.labels =
+        (!args.label.is_empty()).then(|| args.label.iter().cloned().collect());
     validate::locally(&machine)?;
     let has_name = |node: &Node| node.metadata.name == machine.spec.node_name;
     let needs_configuration = match &nodes {
@@ -171,32 +184,6 @@ fn running_node<'n>(nodes: &'n [Node], address: &str) -> Option<&'n String> {
     running?.metadata.name.as_ref()
 }
 
-fn machine(
-    args: &AddArgs,
-    cluster: &TalosCluster,
-    node_name: Option<String>,
-    namespace: &str,
-) -> TalosMachine {
-    let spec = TalosMachineSpec {
-        cluster_ref: ClusterReference {
-            name: name_of(&cluster.metadata).to_owned(),
-        },
-        role: args.role,
-        approved: false,
-        rejected: false,
-        address: args.address.clone(),
-        node_name,
-        join: None,
-        replace_member: None,
-        drain: None,
-    };
-    let mut machine = TalosMachine::new(&args.name, spec);
-    machine.metadata.namespace = Some(namespace.to_owned());
-    machine.metadata.labels =
-        (!args.label.is_empty()).then(|| args.label.iter().cloned().collect());
-    machine
-}
-
 /// Omits `approved` and `rejected`, so that a sync does not undo an approval made by an override.
 fn manifest(machine: &TalosMachine) -> Value {
     let mut manifest = json!(machine);
@@ -225,7 +212,7 @@ impl Add<'_> {
                 .find(|m| m.spec.address == wanted.address && !m.is_being_deleted() && m.is(READY));
             return twin.map_or(Ok(false), |twin| refuse(twin, "is running at that address"));
         };
-        let labels = same.metadata.labels.clone().unwrap_or_default();
+        let has_label = |(key, value): &(String, String)| same.labels().get(key) == Some(value);
         let node_name = &self.args.node_name;
         if same.is_being_deleted() {
             refuse(same, "is being removed")
@@ -236,11 +223,7 @@ impl Add<'_> {
         {
             refuse(same, "exists with another address, role or cluster")
         } else if (node_name.is_some() && *node_name != same.spec.node_name)
-            || self
-                .args
-                .label
-                .iter()
-                .any(|(key, value)| labels.get(key) != Some(value))
+            || !self.args.label.iter().all(has_label)
         {
             refuse(same, "exists with another Node name or other labels")
         } else {

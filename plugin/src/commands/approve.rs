@@ -6,7 +6,7 @@ use crate::actions::gated::{self, Batch};
 use crate::actions::write::Call;
 use crate::args::examples;
 use crate::args::machines::MachinesArg;
-use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags, on_server};
+use crate::args::write::{GatedFlags, on_server};
 use crate::client::session::Session;
 use crate::ui::error::Error;
 use crate::ui::io::Io;
@@ -26,11 +26,7 @@ pub struct ApproveArgs {
     #[command(flatten)]
     pub machines: MachinesArg,
     #[command(flatten)]
-    pub follow: WatchFlag,
-    #[command(flatten)]
-    pub git: OverrideFlag,
-    #[command(flatten)]
-    pub write: WriteFlags,
+    pub flags: GatedFlags,
 }
 
 pub async fn run(session: &Session, args: &ApproveArgs, io: &mut Io<'_>) -> Result<u8, Error> {

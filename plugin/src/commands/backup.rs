@@ -58,42 +58,29 @@ struct Report<'a> {
 }
 
 pub async fn run(session: &Session, args: &BackupArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    match &args.action {
-        BackupAction::Create { target, .. } => {
-            let cluster = select(session, target.name(), "backup create").await?;
-            create(session, &cluster, io).await
-        }
-        BackupAction::List(target) => {
-            let cluster = select(session, target.name(), "backup list").await?;
-            list(session, &cluster, io).await
-        }
+    let (target, command) = match &args.action {
+        BackupAction::Create { target, .. } => (target, "backup create"),
+        BackupAction::List(target) => (target, "backup list"),
+    };
+    let cluster = resources::named_or_only_cluster(session, target.name(), command).await?;
+    if cluster.spec.backup.is_none() {
+        let (name, flags) = (name_of(&cluster.metadata), session.given.flags());
+        let error = Error::failed(format!(
+            "backups are not configured for TalosCluster {name}"
+        ));
+        return Err(error.note(format!(
+            "Set spec.backup. For its fields:\n  kubectl explain taloscluster.spec.backup{flags}"
+        )));
     }
-}
-
-/// The named or only cluster, which must have `spec.backup`.
-async fn select(
-    session: &Session,
-    name: Option<&str>,
-    command: &'static str,
-) -> Result<TalosCluster, Error> {
-    let cluster = resources::named_or_only_cluster(session, name, command).await?;
-    if cluster.spec.backup.is_some() {
-        return Ok(cluster);
+    match args.action {
+        BackupAction::Create { .. } => create(session, &cluster, io).await,
+        BackupAction::List(_) => list(session, &cluster, io).await,
     }
-    let (name, flags) = (name_of(&cluster.metadata), session.given.flags());
-    Err(Error::failed(format!(
-        "backups are not configured for TalosCluster {name}"
-    ))
-    .note(format!(
-        "Set spec.backup. For its fields:\n  kubectl explain taloscluster.spec.backup{flags}"
-    )))
 }
 
 async fn list(session: &Session, cluster: &TalosCluster, io: &mut Io<'_>) -> Result<u8, Error> {
-    let (name, status) = (
-        name_of(&cluster.metadata),
-        cluster.backup_status().cloned().unwrap_or_default(),
-    );
+    let name = name_of(&cluster.metadata);
+    let status = cluster.backup_status().cloned().unwrap_or_default();
     let (clock, problem) = (session.clock(), findings::backup_problem(cluster));
     let report = json!({"cluster": name, "location": status.location, "dueAt": status.due_at, "problem": problem, "backups": status.verified});
     if io.document(&report)? {

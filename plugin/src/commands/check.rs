@@ -8,13 +8,12 @@ mod objects;
 mod patches;
 mod upgrade;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
-use ichor_k8s::json::text;
 use ichor_manifests::{Severity, is_ichor};
 use ichor_text::printable;
+use itertools::Itertools as _;
 use serde_json::Value;
 
 use self::forecast::Forecast;
@@ -23,6 +22,7 @@ use self::lines::Lines;
 use crate::args::examples;
 use crate::git::local::documents::unreadable;
 use crate::git::local::{Manifest, Manifests, Place, Revision};
+use crate::git::title;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::{Env, Io};
 use crate::view::check::{Base, Finding, Report, Step, failure_in_markdown};
@@ -67,7 +67,8 @@ pub async fn run(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Err
 async fn check(args: &CheckArgs, env: &Env, io: &mut Io<'_>) -> Result<Report, Error> {
     let mut report = Report::default();
     let (before, after) = read(args, env, io, &mut report).await?;
-    let (old, new) = (of_ichor(&before), of_ichor(&after));
+    let [old, new] = [&before.all, &after.all]
+        .map(|all| all.iter().filter(|m| is_ichor(&m.object)).collect_vec());
     if old.is_empty() && new.is_empty() {
         let unread = after
             .gaps
@@ -160,23 +161,14 @@ fn compare_files(
     has_new_gaps: bool,
     report: &mut Report,
 ) {
-    let title = |own: &Manifest| {
-        format!(
-            "{} {}",
-            text(&own.object, "/kind"),
-            text(&own.object, "/metadata/name")
-        )
-    };
     let directory = |own: &Manifest| {
         let file = own.file.as_ref().filter(|_| !own.is_built)?;
         Some(Path::new(file).parent()?.to_owned())
     };
-    let mut present = BTreeMap::<_, Vec<_>>::new();
-    for own in new {
-        present.entry(title(own)).or_default().push(directory(own));
-    }
+    let places = new.iter().map(|m| (title(&m.object), directory(m)));
+    let present = places.into_group_map();
     old.retain(|own| {
-        let now = present.get(&title(own));
+        let now = present.get(&title(&own.object));
         let subject = match now {
             None if has_new_gaps => "whether the sync deletes the object, because a part of the input was not read",
             Some(all) if !all.contains(&directory(own)) && !all.contains(&None) => {
@@ -184,18 +176,10 @@ fn compare_files(
             }
             _ => return true,
         };
-        report.not_checked(Some(title(own)), subject);
+        report.not_checked(Some(title(&own.object)), subject);
         report.incomplete = true;
         now.is_some()
     });
-}
-
-fn of_ichor(manifests: &Manifests) -> Vec<&Manifest> {
-    manifests
-        .all
-        .iter()
-        .filter(|own| is_ichor(&own.object))
-        .collect()
 }
 
 /// The manifests before and after the change.
@@ -207,10 +191,7 @@ async fn read(
 ) -> Result<(Manifests, Manifests), Error> {
     let (stdin, paths): (Vec<_>, Vec<_>) =
         args.paths.iter().partition(|own| *own == Path::new("-"));
-    let places = paths
-        .iter()
-        .map(|path| Place::new(path))
-        .collect::<Result<Vec<_>, _>>()?;
+    let places: Vec<_> = paths.iter().map(|path| Place::new(path)).try_collect()?;
     let (mut before, mut after) = (Manifests::default(), Manifests::default());
     let revision = match &args.from {
         Some(_) if !stdin.is_empty() => {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use futures::future::join_all;
 use ichor_api::{TalosOperation, TalosOperationSpec, names};
+use ichor_k8s::json::text;
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
 };
@@ -87,7 +88,12 @@ fn seen<T>(answer: Result<T, Error>) -> Result<Seen<T>, Error> {
 async fn gather(session: &Session) -> Result<Found, Error> {
     const TALOS: &str = "/apis/talos.dev/v1alpha1/serviceaccounts";
     let shipped = checks::shipped().into_iter().map(async |shipped| {
-        let there = seen(cluster_wide(session, &shipped).await)?;
+        let path = match text(&shipped, "/kind") {
+            "ClusterRole" => "/apis/rbac.authorization.k8s.io/v1/clusterroles",
+            _ => "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
+        };
+        let path = format!("{path}/{}", text(&shipped, "/metadata/name"));
+        let there = seen(session.get::<Value>(&path).await)?;
         Ok::<_, Error>((shipped, there))
     });
     let (agent, shipped, webhook, silence, gitops, talos, clusters, machines) = tokio::join!(
@@ -114,7 +120,14 @@ async fn gather(session: &Session) -> Result<Found, Error> {
     let known = checks::items(&clusters);
     let namespaces: BTreeSet<_> = known.iter().map(|c| namespace_of(&c.metadata)).collect();
     let listed = join_all(namespaces.into_iter().map(async |namespace| {
-        let listed = is_listed(session, namespace).await;
+        // An agent that can read Secrets in a namespace was granted access there.
+        let attributes = ResourceAttributes {
+            verb: Some("get".to_owned()),
+            resource: Some("secrets".to_owned()),
+            namespace: Some(namespace.to_owned()),
+            ..ResourceAttributes::default()
+        };
+        let listed = agent_may(session, attributes).await;
         let listed = seen(listed)?.map(|listed| listed.filter(|listed| *listed).map(|_| ()));
         Ok::<_, Error>((namespace.to_owned(), listed))
     }));
@@ -150,17 +163,6 @@ async fn gather(session: &Session) -> Result<Found, Error> {
     })
 }
 
-/// Reads the installed version of a shipped object.
-async fn cluster_wide(session: &Session, shipped: &Value) -> Result<Value, Error> {
-    let path = match shipped["kind"].as_str() {
-        Some("ClusterRole") => "/apis/rbac.authorization.k8s.io/v1/clusterroles",
-        _ => "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
-    };
-    let name = shipped["metadata"]["name"].as_str().unwrap_or_default();
-    let path = format!("{path}/{name}");
-    session.get(&path).await
-}
-
 /// Tests whether the API server can call the webhook. Every TalosOperation goes through the
 /// webhook, even in a dry run.
 async fn silence(session: &Session) -> Result<Seen<String>, Error> {
@@ -174,17 +176,6 @@ async fn silence(session: &Session) -> Result<Seen<String>, Error> {
         Err(error) if error.is_forbidden() => Ok(Err(error.to_string())),
         Err(error) => Ok(Ok(Some(error.to_string()))),
     }
-}
-
-/// Whether the agent can read Secrets in a namespace, which shows that it was granted access there.
-async fn is_listed(session: &Session, namespace: &str) -> Result<bool, Error> {
-    let attributes = ResourceAttributes {
-        verb: Some("get".to_owned()),
-        resource: Some("secrets".to_owned()),
-        namespace: Some(namespace.to_owned()),
-        ..ResourceAttributes::default()
-    };
-    agent_may(session, attributes).await
 }
 
 async fn agent_may(session: &Session, attributes: ResourceAttributes) -> Result<bool, Error> {

@@ -54,30 +54,19 @@ pub async fn run(session: &Session, args: &DrainArgs, io: &mut Io<'_>) -> Result
     };
     let machine = resources::find_machine(session, name).await?;
     let around = Objects::around(session, &machine).await;
-    if watch {
-        return follow_drain(session, &machine, around, io).await;
+    if !watch {
+        let group = around.group(&machine);
+        let lines = drain::lines(&machine, &group, &session.format(io));
+        io.show(&drain::report(&machine, &group), lines)?;
+        return Ok(exit::DONE);
     }
-    let group = around.group(&machine);
-    io.show(
-        &drain::report(&machine, &group),
-        drain::lines(&machine, &group, &session.format(io)),
-    )?;
-    Ok(exit::DONE)
-}
-
-async fn follow_drain(
-    session: &Session,
-    machine: &TalosMachine,
-    around: Objects,
-    io: &mut Io<'_>,
-) -> Result<u8, Error> {
     let name = name_of(&machine.metadata);
     let watch = Watch::new(session, around)
         .required::<TalosMachine>(Select::Name(name))
         .optional::<TalosOperation>(Select::All);
     let mut was_draining = false;
     let followed = watch.follow(io, |store, format| {
-        let Some(machine) = store::current(&store.objects.machines, machine) else {
+        let Some(machine) = store::current(&store.objects.machines, &machine) else {
             let gone = json!({"machine": name, "draining": false, "exists": false});
             let text = format!("TalosMachine {name} no longer exists.");
             return Frame::of(format, &gone, [text]).ending(exit::DONE);

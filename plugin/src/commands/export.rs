@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use ichor_api::names;
 use ichor_gitops::tracking::{FluxKind, Subject};
+use itertools::Itertools as _;
 use serde_json::Value;
 
 use crate::actions::write::gitops::declared;
@@ -118,11 +119,8 @@ pub async fn run(session: &Session, args: &ExportArgs, io: &mut Io<'_>) -> Resul
             format!("Omitted {omitted}")
         });
     }
-    if objects.iter().any(|object| {
-        object["metadata"]["annotations"]
-            .get(names::ACCEPT_CLOSED_PORT)
-            .is_some()
-    }) {
+    let mut annotations = objects.iter().map(|o| &o["metadata"]["annotations"]);
+    if annotations.any(|all| all.get(names::ACCEPT_CLOSED_PORT).is_some()) {
         io.note("Warning: the annotation accept-closed-port is omitted, because only a user with override can set it.");
     }
     let items: Vec<_> = objects
@@ -132,9 +130,8 @@ pub async fn run(session: &Session, args: &ExportArgs, io: &mut Io<'_>) -> Resul
     if io.json_list(&items)? {
         return Ok(exit::DONE);
     }
-    let manifests: Vec<_> = items.iter().map(ichor_yaml_edit::manifest).collect();
     // The manifests escape unprintable characters themselves.
-    io.out(&manifests.join("---\n"));
+    io.out(&items.iter().map(ichor_yaml_edit::manifest).join("---\n"));
     Ok(exit::DONE)
 }
 

@@ -101,6 +101,7 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
     let machine = subject
         .as_ref()
         .and_then(|named| machine_named(named, &machines));
+    let names: Vec<_> = subject.iter().chain(&machine).collect();
     let mut entries = report::entries(&clusters, &operations, &changes);
     entries.retain(|entry| {
         let has_ended = entry.state == State::Done || entry.finished_at.is_some();
@@ -110,11 +111,7 @@ pub async fn run(session: &Session, args: &HistoryArgs, io: &mut Io<'_>) -> Resu
                 .is_some_and(|end| seconds_between(end, format.clock.now) <= since)
         };
         (!has_ended || args.since.is_none_or(is_recent))
-            && (subject.is_none()
-                || subject
-                    .iter()
-                    .chain(&machine)
-                    .any(|named| entry.concerns(named)))
+            && (names.is_empty() || names.iter().any(|named| entry.concerns(named)))
     });
     if io.document(&entries)? {
         return Ok(exit::DONE);

@@ -61,7 +61,13 @@ pub async fn run(session: &Session, args: &PauseArgs, io: &mut Io<'_>) -> Result
                 return Ok(code);
             }
             io.note("These continue: settings that restart nothing, the undo of a damaging patch, joins, removals, backups and operations that a user requests.");
-            warn_of_requested_rollouts(&rollouts, io);
+            rollouts.retain(|o| o.phase() != OperationPhase::Paused && !o.is_automatic());
+            for name in rollouts.iter().map(|o| name_of(&o.metadata)) {
+                let warning = format!(
+                    "Warning: {name} continues, because a user requested it. To pause it too:"
+                );
+                io.hint(warning, ichor("pause", name));
+            }
             format!("tcl/{name}")
         }
         filter => {
@@ -127,16 +133,4 @@ async fn end_starts(
         resources::patch(session, operation, Start::patch(None)).await?;
     }
     Ok(())
-}
-
-fn warn_of_requested_rollouts(operations: &[TalosOperation], io: &mut Io<'_>) {
-    for operation in operations {
-        if operation.phase() != OperationPhase::Paused && !operation.is_automatic() {
-            let name = name_of(&operation.metadata);
-            io.hint(
-                format!("Warning: {name} continues, because a user requested it. To pause it too:"),
-                ichor("pause", name),
-            );
-        }
-    }
 }

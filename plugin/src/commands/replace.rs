@@ -135,21 +135,12 @@ async fn exchange(
             for line in warnings("replacement", plans) {
                 io.note(&line);
             }
-            let warning = &format!(
-                "{with} replaces {name}. {name} will be REMOVED and WIPED.{}",
-                if powers_off(&old) {
-                    " The machine powers off after the wipe."
-                } else {
-                    ""
-                }
-            );
-            session.obtain(
-                Consent::Typed {
-                    warning,
-                    word: name,
-                },
-                io,
-            )?;
+            let mut warning = format!("{with} replaces {name}. {name} will be REMOVED and WIPED.");
+            if powers_off(&old) {
+                warning.push_str(" The machine powers off after the wipe.");
+            }
+            let (warning, word) = (warning.as_str(), name);
+            session.obtain(Consent::Typed { warning, word }, io)?;
         }
     }
     // Resuming a held removal needs another confirmation.
@@ -319,10 +310,8 @@ async fn wait_for_maintenance(
         let current = resources::machine(session, name).await.ok();
         Ok(current.filter(|current| !current.is_being_deleted() && in_maintenance(current)))
     };
-    if wait::until(Duration::from_millis(500), SEEN_WITHIN, check)
-        .await?
-        .is_some()
-    {
+    let seen = wait::until(Duration::from_millis(500), SEEN_WITHIN, check).await?;
+    if seen.is_some() {
         return Ok(());
     }
     Err(Error::would_wait(format!(

@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::actions::audit;
 use crate::actions::changes::{self, Filter};
 use crate::args::cluster::OfFlag;
-use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
+use crate::args::write::GatedFlags;
 use crate::args::{complete, examples, parse};
 use crate::client::access;
 use crate::client::consent::Consent;
@@ -52,11 +52,7 @@ pub struct ResumeArgs {
     #[arg(long, requires = "target", conflicts_with = "skip")]
     pub accept_loss: bool,
     #[command(flatten)]
-    pub follow: WatchFlag,
-    #[command(flatten)]
-    pub git: OverrideFlag,
-    #[command(flatten)]
-    pub write: WriteFlags,
+    pub flags: GatedFlags,
 }
 
 /// Resumes the cluster, operation, machine or patch that `args` names.

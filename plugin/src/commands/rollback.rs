@@ -12,18 +12,17 @@ use ichor_text::shell::Command;
 use ichor_text::{count, printable};
 use ichor_upgrade::rollback::{blocker, image, is_rolled_back, is_selectable, is_unchanged};
 use ichor_upgrade::{Installer, Version};
+use itertools::Itertools as _;
 
 use crate::actions::rollback::{MOST_NAMES, ignore, ignored_checks, rollback_spec, warn_of_waits};
 use crate::actions::start;
-use crate::actions::submit;
-use crate::actions::submit::Submission;
+use crate::actions::submit::{self, Submission};
 use crate::args::cluster::OfFlag;
 use crate::args::machines::SelectionArgs;
 use crate::args::write::{WatchFlag, WriteFlags};
 use crate::args::{complete, examples, parse};
 use crate::client::consent::Consent;
-use crate::client::kinds;
-use crate::client::kinds::Named;
+use crate::client::kinds::{self, Named};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target::Found;
@@ -47,7 +46,7 @@ pub struct RollbackArgs {
     ///
     /// A TalosCluster or its last upgrade selects all of its upgraded machines
     #[arg(value_name = "MACHINE", required_unless_present_any = ["all", "role", "selector"], value_parser = parse::named(kinds::PAUSE), add = complete::of(kinds::MACHINE))]
-    pub machines: Vec<crate::client::kinds::Named>,
+    pub machines: Vec<Named>,
     /// Pass the health checks that fail now
     #[arg(long)]
     pub ignore_checks: bool,
@@ -90,15 +89,21 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     let cluster = cluster_of(session, &machines).await?;
     let selected = machines.clone();
     let is_named = matches!(selection, Selection::Names(_));
-    let all = resources::machines(
-        session,
-        Some(&session.namespace),
-        Some(name_of(&cluster.metadata)),
-    )
-    .await?;
+    let name = name_of(&cluster.metadata);
+    let all = resources::machines(session, Some(&session.namespace), Some(name)).await?;
     let all = Vec::from_iter(&all);
     machines.retain(|m| is_selectable(&cluster, m, &all) || (is_named && image(m).is_some()));
-    let submission = submission(session, &cluster, &machines, selection);
+    // A selector would also reach machines that are upgraded while the user reads the prompt.
+    let selection = if machines.len() <= MOST_NAMES {
+        Selection::Names(&[])
+    } else {
+        selection
+    };
+    let submission = Submission {
+        session,
+        spec: rollback_spec(name, selection, &machines),
+        machines: &machines,
+    };
     if let Some(existing) = submission.existing().await? {
         if session.is_dry() {
             io.out_lines(preview(&machines));
@@ -142,7 +147,7 @@ pub async fn run(session: &Session, args: &RollbackArgs, io: &mut Io<'_>) -> Res
     let question = format!(
         "Drain, roll back and reboot {} in {}?",
         count(machines.len(), "machine"),
-        session.locate(name_of(&cluster.metadata))
+        session.locate(name)
     );
     session.obtain(Consent::Required(&question), io)?;
     if session.is_dry() {
@@ -190,26 +195,6 @@ async fn named_cluster(session: &Session, args: &RollbackArgs) -> Result<Option<
             Ok(cluster.metadata.name)
         }
         _ => Ok(None),
-    }
-}
-
-fn submission<'a>(
-    session: &'a Session,
-    cluster: &TalosCluster,
-    machines: &'a [TalosMachine],
-    selection: Selection<'_>,
-) -> Submission<'a> {
-    // A selector would also reach machines that are upgraded while the user reads the prompt.
-    let selection = if machines.len() <= MOST_NAMES {
-        Selection::Names(&[])
-    } else {
-        selection
-    };
-    let spec = rollback_spec(name_of(&cluster.metadata), selection, machines);
-    Submission {
-        session,
-        spec,
-        machines,
     }
 }
 
@@ -305,12 +290,9 @@ fn preview(machines: &[TalosMachine]) -> Vec<String> {
 
 /// Warns once for each reason. The status can be outdated, and the agent reads the facts again.
 fn warn_of_blockers(machines: &[TalosMachine], io: &mut Io<'_>) {
-    let mut reported = vec![UpgradeReason::MachineUnknown.into()];
-    for found in machines.iter().filter_map(blocker) {
-        if reported.contains(&found.reason) {
-            continue;
-        }
-        reported.push(found.reason);
+    let blockers = machines.iter().filter_map(blocker);
+    let known = blockers.filter(|found| found.reason != UpgradeReason::MachineUnknown);
+    for found in known.unique_by(|found| found.reason) {
         io.note(&format!("Warning: the rollback may be blocked: {found}"));
         if found.reason == UpgradeReason::EtcdDowngrade {
             io.note("If you have already downgraded etcd, continue. The agent reads the storage version again.");

@@ -10,6 +10,7 @@ use ichor_diagnosis::age::point;
 use ichor_diagnosis::change::{Change, title};
 use ichor_diagnosis::findings::patch;
 use ichor_text::{abridged, printable};
+use itertools::Itertools as _;
 
 use crate::actions::audit;
 use crate::actions::changes::{self, Filter};
@@ -189,10 +190,8 @@ fn describe(operation: &TalosOperation, title: &str, scope: &Scope) -> Vec<Strin
         .flat_map(|m| ichor_rollout::Machine::reported(m).entries)
         .collect();
     if !staged.is_empty() && operation.kubernetes_target().is_none() {
-        lines.push(format!(
-            "Settings that these reboots can apply: {}",
-            Vec::from_iter(staged).join(", ")
-        ));
+        let staged = staged.iter().join(", ");
+        lines.push(format!("Settings that these reboots can apply: {staged}"));
     }
     let steps = ichor_upgrade::plan(&scope.cluster, &scope.machines)
         .hops

@@ -5,15 +5,14 @@ use serde::Serialize;
 
 use crate::actions::audit::{self, AuditRecord};
 use crate::actions::undo::select::{self, Chosen};
-use crate::actions::undo::{Done, Options, Scene, patch, upgrade};
+use crate::actions::undo::{Options, Scene, patch, upgrade};
 use crate::args::cluster::OfFlag;
-use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
+use crate::args::write::GatedFlags;
 use crate::args::{complete, examples, parse};
 use crate::client::kinds::{self, Kind, Named};
 use crate::client::resources::{name_of, no_cluster};
 use crate::client::session::Session;
-use crate::ui::error::Error;
-use crate::ui::error::exit;
+use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use crate::view::undo::Report;
 
@@ -37,11 +36,7 @@ pub struct UndoArgs {
     #[command(flatten)]
     pub scope: OfFlag,
     #[command(flatten)]
-    pub follow: WatchFlag,
-    #[command(flatten)]
-    pub git: OverrideFlag,
-    #[command(flatten)]
-    pub write: WriteFlags,
+    pub flags: GatedFlags,
 }
 
 /// The output of `-o json` and `-o yaml`.
@@ -87,32 +82,6 @@ pub async fn run(session: &Session, args: &UndoArgs, io: &mut Io<'_>) -> Result<
             chosen.command(scene).words("--yes"),
         )
     })?;
-    print(session, scene, chosen, &done, io).await?;
-    Ok(done.code)
-}
-
-/// The clusters in which the change may be.
-async fn scenes(session: &Session, args: &UndoArgs) -> Result<Vec<Scene>, Error> {
-    if args.change.is_none() || args.scope.of.is_some() {
-        let cluster = args.scope.read(session, "undo").await?;
-        return Ok(vec![
-            Scene::read(session, name_of(&cluster.metadata)).await?,
-        ]);
-    }
-    let scenes = Scene::read_all(session, None).await?;
-    if scenes.is_empty() {
-        return Err(no_cluster(session, "history").await);
-    }
-    Ok(scenes)
-}
-
-async fn print(
-    session: &Session,
-    scene: &Scene,
-    chosen: Chosen<'_>,
-    done: &Done,
-    io: &mut Io<'_>,
-) -> Result<(), Error> {
     let (kind, name) = match chosen {
         Chosen::Patch(name) => ("TalosConfigPatch", name),
         Chosen::Upgrade(_) => ("TalosCluster", name_of(&scene.cluster.metadata)),
@@ -135,5 +104,21 @@ async fn print(
     if done.operations.is_empty() {
         io.name(kind, name);
     }
-    io.result(document, &done.operations).await.map(drop)
+    io.result(document, &done.operations).await?;
+    Ok(done.code)
+}
+
+/// The clusters in which the change may be.
+async fn scenes(session: &Session, args: &UndoArgs) -> Result<Vec<Scene>, Error> {
+    if args.change.is_none() || args.scope.of.is_some() {
+        let cluster = args.scope.read(session, "undo").await?;
+        return Ok(vec![
+            Scene::read(session, name_of(&cluster.metadata)).await?,
+        ]);
+    }
+    let scenes = Scene::read_all(session, None).await?;
+    if scenes.is_empty() {
+        return Err(no_cluster(session, "history").await);
+    }
+    Ok(scenes)
 }

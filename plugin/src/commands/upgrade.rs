@@ -4,12 +4,11 @@ use clap::{ArgGroup, Args};
 use ichor_upgrade::running;
 
 use crate::actions::upgrade::{change, pins, submit};
-use crate::actions::write::Call;
-use crate::actions::write::Targets;
 use crate::actions::write::flow::GatedWrite;
+use crate::actions::write::{Call, Targets};
 use crate::args::examples;
 use crate::args::versions::{VersionsArgs, factories, requested, stored, with_targets};
-use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags, on_server};
+use crate::args::write::{GatedFlags, on_server};
 use crate::client::resources::name_of;
 use crate::client::session::Session;
 use crate::client::target::find;
@@ -36,11 +35,7 @@ pub struct UpgradeArgs {
     #[arg(long)]
     pub queue: bool,
     #[command(flatten)]
-    pub follow: WatchFlag,
-    #[command(flatten)]
-    pub git: OverrideFlag,
-    #[command(flatten)]
-    pub write: WriteFlags,
+    pub flags: GatedFlags,
 }
 
 /// Sets the versions directly, in a pull request or with override.

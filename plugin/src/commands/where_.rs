@@ -50,11 +50,8 @@ pub struct Whereabouts {
 }
 
 pub async fn run(session: &Session, args: &WhereArgs, io: &mut Io<'_>) -> Result<u8, Error> {
-    let found = find(
-        session,
-        &crate::client::target::declared(session, &args.object).await,
-    )
-    .await?;
+    let object = crate::client::target::declared(session, &args.object).await;
+    let found = find(session, &object).await?;
     if io.document(&found)? {
         return Ok(exit::DONE);
     }
@@ -71,13 +68,8 @@ pub async fn run(session: &Session, args: &WhereArgs, io: &mut Io<'_>) -> Result
     ]);
     io.out_lines(table.folded(session.format(io).width));
     if found.manager.is_none() {
-        match &found.notice {
-            Some(notice) => io.note(notice),
-            None => io.note(&format!(
-                "{} is not managed by Argo CD or Flux.",
-                found.object
-            )),
-        }
+        let unmanaged = format!("{} is not managed by Argo CD or Flux.", found.object);
+        io.note(&found.notice.unwrap_or(unmanaged));
     }
     Ok(exit::DONE)
 }

@@ -34,7 +34,7 @@ pub async fn run(session: &Session, args: &WhyArgs, io: &mut Io<'_>) -> Result<u
 }
 
 /// A cluster that has lost quorum cannot report `QuorumLost`, because its API server is down.
-pub(crate) fn suggest_restore(error: Error) -> Error {
+fn suggest_restore(error: Error) -> Error {
     if !error.is_outage() {
         return error;
     }

@@ -2,7 +2,6 @@
 //! program calls the Talos API, so the plugin needs no Talos client.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use ichor_text::shell::Command;
@@ -77,16 +76,12 @@ impl Task {
                 "accepts no connection flags other than --kubeconfig and --context"
             }
         };
-        Err(
-            Error::usage(format!("{} {cause}. Remove{refused}", self.name()))
-                .hint("To list its flags:", self.help()),
-        )
-    }
-
-    fn help(self) -> Command {
-        Command::new("kubectl ichor")
-            .words(self.name())
-            .words("--help")
+        let name = self.name();
+        let error = Error::usage(format!("{name} {cause}. Remove{refused}"));
+        Err(error.hint(
+            "To list its flags:",
+            Command::new("kubectl ichor").words(name).words("--help"),
+        ))
     }
 }
 
@@ -100,9 +95,11 @@ pub fn run(task: Task, flags: &ConnectionFlags, later: &[OsString], env: &Env) -
         return Error::failed(format!("{} runs only on Linux and macOS", task.name()))
             .note("On Windows, install kubectl and this plugin in WSL, and run the command there. To set up WSL:\n  wsl --install");
     }
-    let Some(program) = find(location::program().as_deref(), env) else {
-        return Error::failed(format!(
-            "{} needs the program {PROGRAM}, which is neither beside the plugin nor on the PATH",
+    // The program beside the plugin comes first, because it has the plugin's version.
+    let beside = location::program().map(|plugin| plugin.with_file_name(PROGRAM));
+    let beside = beside.filter(|program| program.is_file());
+    let Some(program) = beside.or_else(|| env.program(PROGRAM)) else {
+        return Error::failed(format!( "{} needs the program {PROGRAM}, which is neither beside the plugin nor on the PATH",
             task.name()
         ))
         .note(format!("In a checkout, make install provides it. To download it from the release instead:\n  {}", download()));
@@ -136,14 +133,6 @@ fn download() -> String {
     format!(
         "curl -fsSL https://github.com/maesh-dev/ichor/releases/download/v{version}/kubectl-ichor_{os}_{architecture}.tar.gz | {unpack}"
     )
-}
-
-/// The program beside the plugin comes first, because it has the plugin's version.
-fn find(plugin: Option<&Path>, env: &Env) -> Option<PathBuf> {
-    let beside = plugin.map(|plugin| plugin.with_file_name(PROGRAM));
-    beside
-        .filter(|program| program.is_file())
-        .or_else(|| env.program(PROGRAM))
 }
 
 #[cfg(unix)]

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path};
 
 use ichor_k8s::json::text;
+use itertools::Itertools as _;
 use serde_json::Value;
 
 use super::files::{below, child, join};
@@ -11,7 +12,7 @@ use super::pattern::wildcard;
 use super::process::{command, ended, said};
 use super::source::{Source, Variables};
 use super::tree::{Gap, Tree};
-use super::{Checkout, Error, Object};
+use super::{Checkout, Error, Object, title};
 use crate::ui::io::Env;
 
 /// The annotation in which Kustomize reports the file of an object.
@@ -131,15 +132,8 @@ impl<'s> Build<'s> {
     pub fn others_changed(&self, after: &Self) -> Vec<String> {
         let pairs = self.sources.iter().zip(&after.sources);
         let changed = pairs.flat_map(|(old, new)| old.others.symmetric_difference(&new.others));
-        let names = changed.map(|document| {
-            let value = parse(document).unwrap_or_default();
-            format!(
-                "{} {}",
-                text(&value, "/kind"),
-                text(&value, "/metadata/name")
-            )
-        });
-        names.collect::<BTreeSet<_>>().into_iter().collect()
+        let names = changed.map(|document| title(&parse(document).unwrap_or_default()));
+        names.sorted().dedup().collect()
     }
 }
 

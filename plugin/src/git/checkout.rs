@@ -230,30 +230,28 @@ impl Checkout {
 
     /// Git with the credentials for the repository.
     fn command(&self, args: &[&str]) -> Command {
+        let mut git = self.git.command(&[]);
+        // Use a credential helper scoped to this host, because a header would follow redirects.
+        // Pass the token in the environment, because other users can see arguments.
+        if let Some(credential) = &self.credential {
+            let helper = format!("credential.https://{}.helper", self.remote.web_host());
+            let ours = "!f() { test \"$1\" = get && printf 'username=%s\\npassword=%s\\n' \"$ICHOR_USER\" \"$ICHOR_TOKEN\"; }; f";
+            // An empty value disables the user's own helpers.
+            git.args([
+                "-c",
+                &format!("{helper}="),
+                "-c",
+                &format!("{helper}={ours}"),
+            ])
+            .env("ICHOR_USER", &credential.user)
+            .env("ICHOR_TOKEN", &credential.token);
+        }
         // After a redirect, git would send `http.extraHeader` and the answer of a catch-all
         // credential helper to the new host. The second setting outranks the user's own for a URL.
         let for_url = format!("http.{}.followRedirects=false", self.remote.address());
-        let args = [
-            &["-c", "http.followRedirects=false", "-c", for_url.as_str()][..],
-            args,
-        ]
-        .concat();
-        let args = args.as_slice();
-        match &self.credential {
-            None => self.git.command(args),
-            // Use a credential helper scoped to this host, because a header would follow redirects.
-            // Pass the token in the environment, because other users can see arguments.
-            Some(credential) => {
-                let helper = format!("credential.https://{}.helper", self.remote.web_host());
-                let ours = "!f() { test \"$1\" = get && printf 'username=%s\\npassword=%s\\n' \"$ICHOR_USER\" \"$ICHOR_TOKEN\"; }; f";
-                // An empty value disables the user's own helpers.
-                let (none, ours) = (format!("{helper}="), format!("{helper}={ours}"));
-                let settings = ["-c", none.as_str(), "-c", ours.as_str()];
-                let mut git = self.git.command(&[&settings[..], args].concat());
-                credential.give(&mut git);
-                git
-            }
-        }
+        git.args(["-c", "http.followRedirects=false", "-c", &for_url])
+            .args(args);
+        git
     }
 
     /// Runs git, and returns its standard output and standard error.
@@ -308,12 +306,6 @@ impl Checkout {
             _ => "Fix the error that git reports, then run the command again.".to_owned(),
         };
         Error::Failed { what, next }
-    }
-
-    pub(super) async fn stage(&self, file: &str) -> Result<(), Error> {
-        self.run(&["--literal-pathspecs", "add", "--all", "--force", "--", file])
-            .await
-            .map(drop)
     }
 
     /// The difference between `commit` and the staged files, in the format of `git apply`.

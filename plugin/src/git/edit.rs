@@ -133,7 +133,8 @@ impl<'e> Editor<'e> {
     async fn save(&mut self, file: &str, content: Option<&str>) -> Result<(), Error> {
         self.checkout.write(file, content)?;
         self.files.insert(file.to_owned());
-        self.checkout.stage(file).await
+        let add = ["--literal-pathspecs", "add", "--all", "--force", "--", file];
+        self.checkout.run(&add).await.map(drop)
     }
 
     /// Sets one field in the patch or manifest that decides it, and returns the new build.
@@ -387,10 +388,8 @@ fn overriding_file<'r>(
     change: &Change,
     sites: &'r [Site],
 ) -> Option<&'r str> {
-    let (tree, key) = (
-        &rendered.tree,
-        change.path.last().copied().unwrap_or_default(),
-    );
+    let tree = &rendered.tree;
+    let key = change.path.last().copied().unwrap_or_default();
     let annotations = rendered.source.overlay.get("commonAnnotations");
     if annotations.is_some_and(|annotations| annotations.get(key).is_some())
         || tree

@@ -9,11 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use itertools::Itertools as _;
 use serde_json::Value;
 
 use self::documents::{Documents, unreadable};
 pub use self::revision::Revision;
-use super::files::{KUSTOMIZATIONS, below, child};
+use super::files::{KUSTOMIZATIONS, below, child, directory_of};
 use crate::ui::error::Error;
 use crate::ui::io::{Env, Io};
 
@@ -65,24 +66,17 @@ impl Place {
     pub fn new(typed: &Path) -> Result<Self, Error> {
         let absolute = std::path::absolute(typed).map_err(|error| unreadable(typed, error))?;
         let resolved = absolute.ancestors().find_map(|ancestor| {
-            Some(
-                ancestor
-                    .canonicalize()
-                    .ok()?
-                    .join(absolute.strip_prefix(ancestor).ok()?),
-            )
+            let rest = absolute.strip_prefix(ancestor).ok()?;
+            Some(ancestor.canonicalize().ok()?.join(rest))
         });
         let resolved = resolved.unwrap_or(absolute);
         let root = resolved.ancestors().find(|own| own.join(".git").exists());
         let root = root.or(resolved.ancestors().last()).unwrap_or(&resolved);
-        let parts = resolved.components().skip(root.components().count());
-        let parts: Vec<_> = parts
-            .map(|part| part.as_os_str().to_string_lossy())
-            .collect();
+        let parts = resolved.iter().skip(root.components().count());
         Ok(Self {
             typed: typed.to_owned(),
             root: root.to_owned(),
-            relative: parts.join("/"),
+            relative: parts.map(std::ffi::OsStr::to_string_lossy).join("/"),
         })
     }
 
@@ -105,7 +99,7 @@ impl Place {
             if let Some(rest) = below(file, directory) {
                 break rest;
             }
-            directory = directory.rsplit_once('/').unwrap_or_default().0;
+            directory = directory_of(directory);
             match typed.components().next_back() {
                 Some(Component::Normal(_)) => _ = typed.pop(),
                 _ => typed.push(".."),
@@ -212,10 +206,8 @@ fn entries(place: &Place, directory: &str) -> Result<BTreeSet<String>, Error> {
     let mut found = BTreeSet::new();
     for entry in std::fs::read_dir(place.path(directory)).map_err(failed)? {
         let entry = entry.map_err(failed)?;
-        let (name, path) = (
-            entry.file_name().to_string_lossy().into_owned(),
-            entry.path(),
-        );
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let path = entry.path();
         let is_manifest =
             matches!(name.rsplit('.').next(), Some("yaml" | "yml" | "json")) && path.is_file();
         if !name.starts_with('.') && (is_manifest || path.is_dir()) {

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use ichor_k8s::json::text;
 use ichor_yaml_edit::File;
+use itertools::Itertools as _;
 use serde_json::Value;
 
 use super::build::{Build, Rendered};
@@ -79,11 +80,7 @@ impl Checkout {
                 abridged(gaps).join("; ")
             ));
         }
-        let directories: Vec<_> = build
-            .sources
-            .iter()
-            .map(|own| own.source.directory())
-            .collect();
+        let mut directories = build.sources.iter().map(|one| one.source.directory());
         Error::NotInGit(format!(
             "{object} was not found in {} of {page}",
             directories.join(" or ")
@@ -159,14 +156,8 @@ impl Checkout {
                 })
             })
         };
-        match files
-            .split_terminator('\0')
-            .filter(defines)
-            .collect::<Vec<_>>()[..]
-        {
-            [file] => file.to_owned(),
-            _ => format!("the manifest of {kind} {name}"),
-        }
+        let only = files.split_terminator('\0').filter(defines).exactly_one();
+        only.map_or_else(|_| format!("the manifest of {kind} {name}"), str::to_owned)
     }
 }
 

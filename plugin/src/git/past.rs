@@ -28,7 +28,8 @@ const REVERT: &str = "Revert \"";
 pub const UNDO: &str = " (undo)";
 
 /// A commit on the deployed branch.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, derive_more::Display)]
+#[display("{id:.8} ({})", printable(subject))]
 pub struct Commit {
     /// The full hash.
     pub id: String,
@@ -36,12 +37,6 @@ pub struct Commit {
     pub subject: String,
     /// The committer's time.
     pub time: Timestamp,
-}
-
-impl std::fmt::Display for Commit {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:.8} ({})", self.id, printable(&self.subject))
-    }
 }
 
 /// The last change of a patch. Each manifest is rendered, and has no substituted or decrypted value.
@@ -163,14 +158,8 @@ struct Walk<'w> {
 
 impl Walk<'_> {
     async fn run(&self, synced: &[String]) -> Result<Past, Error> {
-        let (object, place) = (
-            self.object,
-            format!(
-                "branch {} of {}",
-                self.checkout.branch,
-                self.checkout.remote.page()
-            ),
-        );
+        let (object, page) = (self.object, self.checkout.remote.page());
+        let place = format!("branch {} of {page}", self.checkout.branch);
         let start = self
             .commits
             .iter()
@@ -197,7 +186,6 @@ impl Walk<'_> {
             )));
         }
         let commit = self.commits[at].clone();
-        let first_parent = self.first_parent(at);
         let is_undo = Box::pin(self.is_undo(at, &before, &after)).await?;
         let manifests = [before.patch(), after.patch()];
         let is_substituted = |own: &Value| {
@@ -215,7 +203,7 @@ impl Walk<'_> {
             .0
             .retain(|old| old.value.is_some() && is_changed(old));
         for old in &mut before.0 {
-            old.inputs = self.inputs(old, &first_parent, &commit.id).await?;
+            old.inputs = self.inputs(old, at).await?;
         }
         let [old, new] = manifests;
         Ok(Past {
@@ -368,13 +356,9 @@ impl Walk<'_> {
         Ok(earlier)
     }
 
-    /// The earlier text of the Kustomize patches or generator inputs that `commit` edited.
-    async fn inputs(
-        &self,
-        old: &Earlier,
-        parent: &str,
-        commit: &str,
-    ) -> Result<Vec<(String, String)>, Error> {
+    /// The earlier text of the Kustomize patches or generator inputs that the commit `at` edited.
+    async fn inputs(&self, old: &Earlier, at: usize) -> Result<Vec<(String, String)>, Error> {
+        let (parent, commit) = (&self.first_parent(at), &self.commits[at].id);
         let changed = self
             .checkout
             .run(&[
@@ -398,12 +382,9 @@ impl Walk<'_> {
             .filter(is_input)
             .take(super::edit::TRIES)
         {
-            inputs.push((
-                file.to_owned(),
-                self.checkout
-                    .run(&["cat-file", "blob", &format!("{parent}:{file}")])
-                    .await?,
-            ));
+            let blob = format!("{parent}:{file}");
+            let text = self.checkout.run(&["cat-file", "blob", &blob]).await?;
+            inputs.push((file.to_owned(), text));
         }
         Ok(inputs)
     }

@@ -76,10 +76,7 @@ impl Patch {
                 places.push((index, owned(change.path)));
             }
             for (number, operation) in items(document).iter().enumerate() {
-                let steps = text(operation, "/path").split('/').skip(1);
-                let steps: Vec<String> = steps
-                    .map(|s| s.replace("~1", "/").replace("~0", "~"))
-                    .collect();
+                let steps = steps(text(operation, "/path"));
                 if operation["op"] != "test" && owned(change.path).starts_with(&steps) {
                     let mut path = vec![number.to_string(), "value".to_owned()];
                     path.extend(owned(&change.path[steps.len()..]));
@@ -126,6 +123,12 @@ fn set(content: &str, document: usize, path: &[String], value: &Value) -> Option
     }
     file.set(document, &path, value)
         .or_else(|| File::read(&file.unshared(document, &path)?)?.set(document, &path, value))
+}
+
+/// The keys of a JSON pointer.
+pub(crate) fn steps(pointer: &str) -> Vec<String> {
+    let unescape = |step: &str| step.replace("~1", "/").replace("~0", "~");
+    pointer.split('/').skip(1).map(unescape).collect()
 }
 
 pub(super) fn owned(path: &[&str]) -> Vec<String> {

@@ -13,12 +13,8 @@ use crate::ui::error::Error;
 
 /// Needs no permission, like the pull request.
 pub(super) fn locally(machine: &TalosMachine) -> Result<(), Error> {
-    let refuse = |cause: String| {
-        Error::refused(format!(
-            "cannot add {}: {cause}",
-            name_of(&machine.metadata)
-        ))
-    };
+    let name = name_of(&machine.metadata);
+    let refuse = |cause: String| Error::refused(format!("cannot add {name}: {cause}"));
     let address = &machine.spec.address;
     let is_numeric = address.contains('.')
         && address
@@ -41,7 +37,7 @@ pub(super) fn locally(machine: &TalosMachine) -> Result<(), Error> {
 pub(super) async fn remotely(session: &Session, machine: &TalosMachine) -> Result<(), Error> {
     match session.probing().create(machine, None).await {
         Err(error)
-            if error.status().is_some_and(|status| status.code == 422)
+            if error.code() == Some(422)
                 || matches!(error.rule(), Some("unique" | "single-control-plane")) =>
         {
             Err(error)

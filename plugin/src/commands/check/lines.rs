@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ichor_yaml_edit::File;
 
 use crate::git::local::{Manifest, Manifests};
+use crate::git::steps;
 
 pub struct Lines<'m> {
     texts: &'m BTreeMap<String, String>,
@@ -22,11 +23,7 @@ impl<'m> Lines<'m> {
     /// The place of the JSON pointer `field`: in the only Kustomize patch that sets it, or else in
     /// the object's file, at the nearest parent that this file has.
     pub fn find(&mut self, manifest: &Manifest, field: &str) -> (Option<String>, Option<usize>) {
-        let steps = field
-            .split('/')
-            .skip(1)
-            .map(|step| step.replace("~1", "/").replace("~0", "~"));
-        let steps: Vec<_> = steps.collect();
+        let steps = steps(field);
         let path: Vec<_> = steps.iter().map(String::as_str).collect();
         let patches = manifest.patches.iter().filter(|_| !path.is_empty());
         let patches: Vec<_> = patches

@@ -9,8 +9,7 @@ use ichor_manifests::{Change, Key, Review, Severity};
 use ichor_rules::count::stable_count;
 use serde_json::Value;
 
-use super::forecast::Forecast;
-use super::forecast::members;
+use super::forecast::{Forecast, members};
 use crate::ui::error::ichor;
 use crate::view::check::Effect;
 

@@ -8,6 +8,7 @@ use ichor_api::upgrade::Component;
 use ichor_api::{TalosConfigPatch, TalosMachine};
 use ichor_machine_config::{ParsedPatch, assumed_record, wanted};
 use ichor_manifests::{Key, Severity};
+use itertools::Itertools as _;
 
 use super::forecast::{Cluster, Forecast};
 use super::{assumed, upgrade};
@@ -47,28 +48,21 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
         .map(|own| upgrade::version(own, Component::Talos))
         .min()
         .flatten();
-    let members: Vec<_> = cluster
-        .machines
-        .iter()
-        .map(|both| {
-            assumed::member(
-                both.1,
-                assumed::earlier_pin(cluster, *both)
-                    .as_ref()
-                    .or(talos.as_ref()),
-            )
-        })
-        .collect();
+    let members = cluster.machines.iter().map(|both| {
+        let pin = assumed::earlier_pin(cluster, *both);
+        assumed::member(both.1, pin.as_ref().or(talos.as_ref()))
+    });
+    let members: Vec<_> = members.collect();
     // Machines with the same role and the same patches in both revisions have the same result.
     let mut classes = BTreeMap::<_, Vec<usize>>::new();
     for (position, (old, new)) in cluster.machines.iter().enumerate() {
-        let before = reaching(&pairs, |pair| {
-            pair.old
-                .as_ref()
-                .zip(*old)
-                .is_some_and(|(own, old)| own.patch.spec.target.includes(old))
-        });
-        let after = reaching(&pairs, |pair| pair.new.patch.spec.target.includes(new));
+        let reached = |pair: &Pair<'_>| {
+            let both = pair.old.as_ref().zip(*old);
+            both.is_some_and(|(parsed, old)| parsed.patch.spec.target.includes(old))
+        };
+        let reaches = |pair: &Pair<'_>| pair.new.patch.spec.target.includes(new);
+        let before: BTreeSet<_> = pairs.iter().positions(reached).collect();
+        let after: BTreeSet<_> = pairs.iter().positions(reaches).collect();
         // A machine that joins boots with its patches.
         let is_joining = old.is_none() && new.spec.join.is_some() && cluster.old.is_some();
         classes
@@ -85,51 +79,36 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
     let mut outcomes = BTreeMap::<usize, Outcome>::new();
     for ((_, before, after, is_joining), positions) in &classes {
         let (old, _) = cluster.machines[positions[0]];
-        for (index, patch) in predict(
-            &pairs,
-            [before, after],
-            old,
-            &members[positions[0]],
-            &members,
-        ) {
+        let name = |at: &usize| name_of(&members[*at].metadata).to_owned();
+        let names: Vec<_> = positions.iter().map(name).collect();
+        let first = &members[positions[0]];
+        for (index, patch) in predict(&pairs, [before, after], old, first, &members) {
             let outcome = outcomes.entry(index).or_default();
             outcome.refusals.extend(patch.refusals);
             outcome.warnings.extend(patch.warnings);
-            let changes = patch.groups.into_iter().flat_map(|group| group.changes);
-            let (held, changes): (Vec<_>, Vec<_>) = changes.partition(|c| c.action == Action::Held);
-            outcome
-                .held
-                .extend(held.into_iter().map(|change| change.path));
-            for change in changes
-                .into_iter()
-                .filter(|change| change.action.is_sent() && !is_joining)
-            {
-                let (machines, settings) =
-                    outcome.effects.entry(effect(&change, reboots)).or_default();
-                machines.extend(
-                    positions
-                        .iter()
-                        .map(|at| name_of(&members[*at].metadata).to_owned()),
-                );
-                outcome.notes.extend(
-                    change
+            for change in patch.groups.into_iter().flat_map(|group| group.changes) {
+                if change.action == Action::Held {
+                    outcome.held.insert(change.path);
+                } else if change.action.is_sent() && !is_joining {
+                    let (machines, settings) =
+                        outcome.effects.entry(effect(&change, reboots)).or_default();
+                    machines.extend(names.iter().cloned());
+                    let notes = change
                         .notes
                         .iter()
-                        .map(|note| format!("{}: {note}", change.path)),
-                );
-                settings.insert(change.path);
+                        .map(|note| format!("{}: {note}", change.path));
+                    outcome.notes.extend(notes);
+                    settings.insert(change.path);
+                }
             }
         }
     }
-    for (index, pair) in pairs
-        .iter()
-        .enumerate()
-        .filter(|(_, pair)| pair.old.is_none() && pair.new.entries.is_ok())
-    {
+    for (index, pair) in pairs.iter().enumerate() {
+        let is_new = pair.old.is_none() && pair.new.entries.is_ok();
         let is_idle = outcomes.get(&index).is_none_or(|own| {
             own.effects.is_empty() && own.warnings.is_empty() && own.refusals.is_empty()
         });
-        if is_idle && forecast.predicts(cluster) && !members.is_empty() {
+        if is_new && is_idle && forecast.predicts(cluster) && !members.is_empty() {
             let message = "the patch changes no running machine in the input. Its target matches none, or other patches set the same entries";
             forecast.find(Severity::Warning, pair.key, "/spec/target", message);
         }
@@ -185,12 +164,6 @@ fn copy(own: &ParsedPatch) -> ParsedPatch {
         patch: own.patch.clone(),
         entries: own.entries.clone(),
     }
-}
-
-fn reaching(pairs: &[Pair<'_>], reaches: impl Fn(&Pair<'_>) -> bool) -> BTreeSet<usize> {
-    (0..pairs.len())
-        .filter(|index| reaches(&pairs[*index]))
-        .collect()
 }
 
 /// The preview of each patch that changes for `new`. The sets hold the patches that reach it.

@@ -4,17 +4,17 @@ use ichor_api::upgrade::Component;
 use ichor_api::{MachineRole, TalosCluster, TalosMachine};
 use ichor_diagnosis::change::describe;
 use ichor_machine_config::{ParsedPatch, assumed_record, wanted};
-use ichor_manifests::Severity;
+use ichor_manifests::{Key, Severity};
 use ichor_text::shell::Command;
 use ichor_upgrade::compatibility::{self, OLDEST_UPGRADABLE, newest_tested};
 use ichor_upgrade::{Hop, Version, check_pair, extensions};
+use itertools::Itertools as _;
 use serde_json::json;
 
 use super::assumed;
 use super::forecast::{Cluster, Forecast};
 use crate::plan::upgrade::untested;
 use crate::view::check::Effect;
-use ichor_manifests::Key;
 
 /// The version in the spec. `None` if it is absent, or has a variable.
 pub fn version(cluster: &TalosCluster, component: Component) -> Option<Version> {
@@ -76,20 +76,16 @@ pub fn add(forecast: &mut Forecast<'_>, cluster: &Cluster<'_>) {
     );
     let plan = ichor_upgrade::plan(&target, &machines);
     let edited = Component::ALL.into_iter().find(|c| cluster.edits(*c));
-    let mut reasons = Vec::new();
-    for blocker in plan.blockers.iter().chain(&plan.blocked_workers) {
-        // Each further machine would repeat the message.
-        if !reasons.contains(&blocker.reason) {
-            reasons.push(blocker.reason);
-            let unedited = if new.spec.talos.pins.is_empty() {
-                "/spec/upgrades"
-            } else {
-                "/spec/talos/pins"
-            };
-            let at = edited.map_or_else(|| unedited.to_owned(), field);
-            let message = format!("the upgrade is blocked: {blocker}");
-            forecast.find(Severity::Blocked, key, &at, message);
-        }
+    let at = match edited {
+        Some(component) => field(component),
+        None if new.spec.talos.pins.is_empty() => "/spec/upgrades".to_owned(),
+        None => "/spec/talos/pins".to_owned(),
+    };
+    let blockers = plan.blockers.iter().chain(&plan.blocked_workers);
+    // Each further machine would repeat the message.
+    for blocker in blockers.unique_by(|blocker| blocker.reason) {
+        let message = format!("the upgrade is blocked: {blocker}");
+        forecast.find(Severity::Blocked, key, &at, message);
     }
     let request = extensions::request(&target, &machines);
     // Without an earlier revision, nothing says that a machine runs another image.

@@ -10,7 +10,7 @@ use crate::actions::predict::{check, predict};
 use crate::actions::write::addition::{Addition, NewObject};
 use crate::args::cluster::OfFlag;
 use crate::args::examples;
-use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
+use crate::args::write::GatedFlags;
 use crate::client::consent::Consent;
 use crate::client::resources::{self, name_of};
 use crate::client::session::{DryRun, Session};
@@ -35,11 +35,7 @@ pub struct AddPatchArgs {
     #[command(flatten)]
     pub scope: OfFlag,
     #[command(flatten)]
-    pub follow: WatchFlag,
-    #[command(flatten)]
-    pub git: OverrideFlag,
-    #[command(flatten)]
-    pub write: WriteFlags,
+    pub flags: GatedFlags,
 }
 
 struct NewPatch<'a> {

@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
 use ichor_text::{count, decode, printable};
+use itertools::Itertools as _;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 
 use crate::args::examples;
-use crate::commands::config::files::{self, create_private, unreadable};
+use crate::commands::config::files::{self, create_all, unreadable};
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 
@@ -59,17 +60,16 @@ fn clean(name: &str, content: &[u8], also: &[String], io: &mut Io<'_>) -> Option
         )));
         return decode(content);
     }
-    io.note(&printable(&match &Vec::from_iter(cleaned.changed)[..] {
-        [] => format!("{name} has no settings to remove."),
-        changed => format!(
-            "{name}: settings to remove or reset: {}.",
-            changed.join(", ")
-        ),
-    }));
+    io.note(&printable(
+        &match cleaned.changed.iter().join(", ").as_str() {
+            "" => format!("{name} has no settings to remove."),
+            changed => format!("{name}: settings to remove or reset: {changed}."),
+        },
+    ));
     if !cleaned.unknown.is_empty() {
         io.note(&printable(&format!(
             "{name} keeps these settings, because this release of Ichor does not know them or one of their fields: {}.",
-            Vec::from_iter(cleaned.unknown).join(", ")
+            cleaned.unknown.iter().join(", ")
         )));
     }
     for warning in cleaned.warnings {
@@ -83,25 +83,15 @@ fn clean_directory(
     directory: &Path,
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
-    let paths = input.read_dir().and_then(|entries| {
-        entries
-            .map(|entry| Ok(entry?.path()))
-            .collect::<Result<Vec<_>, std::io::Error>>()
-    });
-    let mut paths = paths.map_err(|error| unreadable(input, error))?;
-    paths.retain(|path| {
-        path.is_file()
-            && path
-                .extension()
-                .is_some_and(|extension| extension == "yaml")
-    });
+    let failed = |error: std::io::Error| unreadable(input, error);
+    let entries = input.read_dir().map_err(failed)?;
+    let mut paths: Vec<_> = entries.map_ok(|e| e.path()).try_collect().map_err(failed)?;
+    paths.retain(|path| path.is_file() && path.extension().is_some_and(|e| e == "yaml"));
     paths.sort();
     let mut files = Vec::new();
     for path in paths {
-        let (name, text) = (
-            path.file_name().unwrap_or_default(),
-            files::read(&path, io)?.text,
-        );
+        let name = path.file_name().unwrap_or_default();
+        let text = files::read(&path, io)?.text;
         if text.contains("ENC[") {
             return Err(unreadable(&path, "the file is encrypted. Decrypt it first"));
         }
@@ -113,7 +103,7 @@ fn clean_directory(
     if files.is_empty() {
         return Err(unreadable(input, NO_BASE));
     }
-    create_private(&files)?;
+    create_all(&files, &[])?;
     let paths: Vec<_> = files
         .iter()
         .map(|(path, _)| json!({"path": path.to_string_lossy()}))

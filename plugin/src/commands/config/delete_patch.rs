@@ -9,15 +9,14 @@ use serde_json::Value;
 use crate::actions::gated::{self, Batch};
 use crate::actions::patch;
 use crate::actions::write::Call;
-use crate::args::write::{OverrideFlag, UrgencyFlags, WatchFlag, WriteFlags, on_server};
+use crate::args::write::{GatedFlags, UrgencyFlags, on_server};
 use crate::args::{complete, examples, parse};
 use crate::client::kinds;
 use crate::client::session::Session;
 use crate::plan::write::Action;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
-use crate::watch::wait;
-use crate::watch::work;
+use crate::watch::{wait, work};
 
 /// Delete configuration patches
 ///
@@ -33,11 +32,7 @@ pub struct DeletePatchArgs {
     #[command(flatten)]
     pub urgency: UrgencyFlags,
     #[command(flatten)]
-    pub follow: WatchFlag,
-    #[command(flatten)]
-    pub git: OverrideFlag,
-    #[command(flatten)]
-    pub write: WriteFlags,
+    pub flags: GatedFlags,
 }
 
 pub async fn run(session: &Session, args: &DeletePatchArgs, io: &mut Io<'_>) -> Result<u8, Error> {

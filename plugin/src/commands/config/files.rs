@@ -15,12 +15,8 @@ pub fn failure(what: &str, next: &str) -> Error {
 
 type File = (PathBuf, String);
 
-/// Creates files that only the user can read.
-pub fn create_private(files: &[File]) -> Result<(), Error> {
-    create_all(files, &[])
-}
-
-/// Creates no file if one exists, because it could be the cluster's `secrets.yaml`.
+/// Creates no file if one exists, because it could be the cluster's `secrets.yaml`. Only the user can
+/// read the `private` ones.
 pub fn create_all(private: &[File], public: &[File]) -> Result<(), Error> {
     if let Some((path, _)) = private
         .iter()

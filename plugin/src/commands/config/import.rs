@@ -9,6 +9,7 @@ use clap::{Args, ValueHint};
 use ichor_api::MachineRole;
 use ichor_import::{Conversion, Error as ImportError, Layout, Manifests, Options};
 use ichor_text::{count, is_unprintable, printable};
+use itertools::Itertools as _;
 use serde_json::Value;
 
 use self::directory::{Directory, Files};
@@ -142,17 +143,15 @@ pub fn run(
             list("Differences from the machine configurations:", changes, io);
         }
     })?;
-    if args.rendered.is_some() && args.secrets_file.is_none() && !manifests.secrets.is_empty() {
-        return Err(failure(
-            "some settings may contain credentials, which --rendered does not print",
-            "Add --secrets-file FILE.",
-        ));
-    }
-    if directory.is_some() && args.secrets_file.is_none() && !manifests.secrets.is_empty() {
-        return Err(failure(
-            "some settings may contain credentials, which must stay outside the directory",
-            "Add --secrets-file FILE.",
-        ));
+    let has_secrets = !manifests.secrets.is_empty();
+    let needs_file = args.rendered.is_some() || directory.is_some();
+    if has_secrets && needs_file && args.secrets_file.is_none() {
+        let limit = match args.rendered {
+            Some(_) => "--rendered does not print",
+            None => "must stay outside the directory",
+        };
+        let cause = format!("some settings may contain credentials, which {limit}");
+        return Err(failure(&cause, "Add --secrets-file FILE."));
     }
     if let Some(checked) = manifests.checked {
         io.note(&format!(
@@ -160,16 +159,12 @@ pub fn run(
             count(checked, "machine configuration")
         ));
     }
-    let Files {
-        new: files,
-        replaced,
-    } = match &directory {
+    let files = match &directory {
         Some(directory) => directory.files(&mut manifests)?,
         None => Files::default(),
     };
-    let has_secrets = !manifests.secrets.is_empty();
-    write_files(&mut manifests, &files, args, io)?;
-    if let Some((path, text)) = replaced {
+    write_files(&mut manifests, &files.new, args, io)?;
+    if let Some((path, text)) = files.replaced {
         std::fs::write(&path, text).map_err(|cause| {
             let what = format!(
                 "the patches were written, but {} is unchanged: {cause}",
@@ -185,7 +180,7 @@ pub fn run(
     );
     if let Some(directory) = &directory {
         let secrets = args.secrets_file.as_deref().filter(|_| has_secrets);
-        directory.report(&manifests, &files, secrets, io)?;
+        directory.report(&manifests, &files.new, secrets, io)?;
         return Ok(exit::DONE);
     }
     print(manifests, io)?;
@@ -233,16 +228,9 @@ fn list(heading: &str, lines: impl IntoIterator<Item = impl AsRef<str>>, io: &mu
 }
 
 fn report(conversion: &Conversion<'_>, io: &mut Io<'_>) {
-    let unmanaged = conversion.unmanaged().iter().map(|(advice, fields)| {
-        format!(
-            "{}: {advice}",
-            fields
-                .iter()
-                .map(String::as_str)
-                .collect::<Vec<_>>()
-                .join(", ")
-        )
-    });
+    let unmanaged = conversion.unmanaged().iter();
+    let unmanaged =
+        unmanaged.map(|(advice, fields)| format!("{}: {advice}", fields.iter().join(", ")));
     list("Left out, and unchanged on the machines:", unmanaged, io);
     list("Cannot be imported:", conversion.omitted(), io);
     for warning in conversion.warnings() {

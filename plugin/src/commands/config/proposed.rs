@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::client::resources::name_of;
 use crate::commands::config::files::{self, unreadable};
 use crate::git::local::{Manifests, Place};
+use crate::git::title;
 use crate::ui::error::Error;
 use crate::ui::io::{Env, Io};
 
@@ -53,11 +54,7 @@ impl Input {
         if input.manifests.is_empty() && input.bare.is_empty() {
             let next = "To check Ichor's other objects: kubectl ichor check --help";
             let error = Error::usage("the input contains no TalosConfigPatch");
-            return Err(error.note(if input.not_checked.is_empty() {
-                ""
-            } else {
-                next
-            }));
+            return Err(error.preferring(input.not_checked.first().map(|_| next.to_owned())));
         }
         Ok(input)
     }
@@ -80,10 +77,7 @@ impl Input {
             }
             self.manifests.push(patch);
         } else if ichor_manifests::is_ichor(object) {
-            self.not_checked.push(format!(
-                "{} {name}",
-                object["kind"].as_str().unwrap_or_default()
-            ));
+            self.not_checked.push(title(object));
         } else if object["kind"] == "Secret"
             && object["sops"].is_null()
             && let Ok(secret) = ichor_import::decode::<Secret>(object)

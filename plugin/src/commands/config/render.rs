@@ -6,7 +6,7 @@ use clap::{Args, ValueHint};
 use ichor_text::{count, printable};
 use serde_json::{Value, json};
 
-use super::files::{self, create_private, failure, unreadable};
+use super::files::{self, create_all, failure, unreadable};
 use crate::args::examples;
 use crate::git::local::{Manifests, Place};
 use crate::ui::error::{Error, exit};
@@ -69,7 +69,7 @@ pub async fn run(args: &RenderArgs, env: &Env, io: &mut Io<'_>) -> Result<u8, Er
         files.push(json!({"machine": name, "path": path.to_string_lossy()}));
         contents.push((path, text));
     }
-    create_private(&contents)?;
+    create_all(&contents, &[])?;
     io.document(&json!({"files": files}))?;
     io.note(&format!(
         "Wrote {} to {}. The files contain the cluster's keys, so do not commit them.",

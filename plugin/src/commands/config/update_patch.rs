@@ -5,21 +5,20 @@ mod editor;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ichor_machine_config::Consent;
-use ichor_machine_config::{ParsedPatch, wait_for_boot};
+use ichor_machine_config::{Consent, ParsedPatch, wait_for_boot};
 use ichor_text::abridged;
+use itertools::Itertools as _;
 use regex::Regex;
 use serde_json::Value;
 
 use self::editor::{Draft, opened_with};
 use crate::actions::patch;
-use crate::actions::start;
-use crate::actions::start::WithPatch;
+use crate::actions::start::{self, WithPatch};
 use crate::actions::write::Call;
 use crate::actions::write::content::{self, Content};
 use crate::actions::write::flow::GatedWrite;
 use crate::actions::write::outcome::Ended;
-use crate::args::write::{OverrideFlag, UrgencyFlags, WatchFlag, WriteFlags, on_server};
+use crate::args::write::{GatedFlags, UrgencyFlags, on_server};
 use crate::args::{complete, examples, parse};
 use crate::client::kinds;
 use crate::client::resources::{self, name_of};
@@ -27,8 +26,7 @@ use crate::client::session::Session;
 use crate::plan::write::Action;
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
-use crate::watch::wait;
-use crate::watch::work;
+use crate::watch::{wait, work};
 
 /// Edit a configuration patch
 ///
@@ -49,11 +47,7 @@ pub struct UpdatePatchArgs {
     #[command(flatten)]
     pub urgency: UrgencyFlags,
     #[command(flatten)]
-    pub follow: WatchFlag,
-    #[command(flatten)]
-    pub git: OverrideFlag,
-    #[command(flatten)]
-    pub write: WriteFlags,
+    pub flags: GatedFlags,
 }
 
 const ACTION: Action = Action::UpdatePatch;
@@ -98,8 +92,10 @@ fn is_substitution(live: &str, template: &str) -> bool {
     let Ok(variable) = Regex::new(r"\$\{([^{}]|\{[^{}]*\})*\}") else {
         return false;
     };
-    let literals: Vec<_> = variable.split(template).map(regex::escape).collect();
-    let pattern = format!("^{}$", literals.join(".*"));
+    let pattern = format!(
+        "^{}$",
+        variable.split(template).map(regex::escape).join(".*")
+    );
     Regex::new(&pattern).is_ok_and(|pattern| pattern.is_match(live))
 }
 

@@ -47,7 +47,7 @@ use crate::plan::bases::JoinSecret;
 
 pub use self::changes::{is_stopped_change, stopped_changes};
 pub use self::credentials::needs_credentials;
-pub use self::health_checks::{Access, Matches};
+pub use self::health_checks::Access;
 pub use self::installation::shipped;
 pub use self::syncs::PausedSync;
 

@@ -14,8 +14,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::actions::overrides;
-use crate::client::resources::name_of;
-use crate::client::resources::{self, namespace_of};
+use crate::client::resources::{self, name_of, namespace_of};
 use crate::client::session::Session;
 use crate::commands::doctor::checks::{
     Evidence, PausedSync, is_stopped_change, needs_credentials, stopped_changes,
@@ -155,12 +154,9 @@ async fn tuppr(session: &Session) -> Vec<String> {
     for plural in ["talosupgrades", "kubernetesupgrades"] {
         let path = format!("/apis/tuppr.home-operations.com/v1alpha1/{plural}");
         let objects = session.list::<Object>(&path, "").await;
-        found.extend(
-            objects
-                .iter()
-                .flatten()
-                .map(|o| format!("{plural}/{}", resources::name_of(&o.metadata))),
-        );
+        for object in objects.iter().flatten() {
+            found.push(format!("{plural}/{}", name_of(&object.metadata)));
+        }
     }
     found
 }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::agent_may;
-use super::checks::{Access, Matches};
+use super::checks::Access;
 use crate::client::percent::encode;
 use crate::client::resources::path_in;
 use crate::client::session::Session;
@@ -60,7 +60,7 @@ async fn access(session: &Session, check: &HealthCheck) -> Result<Access, Error>
     Ok(match (agent_may(session, attributes).await?, group) {
         (true, _) => {
             let found = matches(session, check, (&path, &resource.name), namespace).await;
-            Access::Allowed(found.unwrap_or_else(|error| Matches::Unknown(error.to_string())))
+            found.unwrap_or_else(|error| Access::Unlisted(error.to_string()))
         }
         (false, "") => Access::Denied(resource.name),
         (false, _) => Access::Denied(format!("{}.{group}", resource.name)),
@@ -80,7 +80,7 @@ async fn matches(
     check: &HealthCheck,
     (api, resource): (&str, &str),
     namespace: Option<&str>,
-) -> Result<Matches, Error> {
+) -> Result<Access, Error> {
     let namespace = namespace.map(encode);
     let path = path_in(api, namespace.as_deref(), &encode(resource));
     let labels = encode(check.selector.as_deref().unwrap_or_default());
@@ -93,7 +93,7 @@ async fn matches(
         );
         let page: Page = session.fetch("list", &url).await?;
         if page.items.is_some_and(|items| !items.is_empty()) {
-            return Ok(Matches::Found);
+            return Ok(Access::Matches);
         }
         // A page can be empty although later ones are not.
         token = encode(&page.metadata.continue_.unwrap_or_default());
@@ -102,13 +102,13 @@ async fn matches(
         }
     }
     let Some(namespace) = namespace else {
-        return Ok(Matches::Empty);
+        return Ok(Access::Empty);
     };
     let path = format!("/api/v1/namespaces/{namespace}");
     let found = session.get::<IgnoredAny>(&path).await;
     Ok(if found.is_err_and(|error| error.is_not_found()) {
-        Matches::NoNamespace
+        Access::NoNamespace
     } else {
-        Matches::Empty
+        Access::Empty
     })
 }

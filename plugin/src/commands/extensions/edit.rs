@@ -1,7 +1,5 @@
 //! `extensions add` and `extensions remove`: register edited schematics, and set their installers.
 
-use std::collections::BTreeSet;
-
 use clap::Args;
 use ichor_api::TalosMachine;
 use ichor_api::upgrade::{Component, InstallerChoice};
@@ -9,17 +7,17 @@ use ichor_text::shell::Command;
 use ichor_text::{abridged, printable};
 use ichor_upgrade::FactoryRepository;
 use ichor_upgrade::extensions::contains;
+use itertools::Itertools as _;
 use serde_json::Value;
 
 use super::entries::{self, Assignment};
 use super::names::{is_named, resolve};
 use super::{ExtensionsScope, Selection, from_factory};
 use crate::actions::upgrade;
-use crate::actions::write::Call;
-use crate::actions::write::Targets;
 use crate::actions::write::flow::GatedWrite;
 use crate::actions::write::gather::Gathered;
-use crate::args::write::{OverrideFlag, WatchFlag, WriteFlags};
+use crate::actions::write::{Call, Targets};
+use crate::args::write::GatedFlags;
 use crate::client::access;
 use crate::client::factory::{Factories, Factory, Schematic};
 use crate::client::resources::name_of;
@@ -43,11 +41,7 @@ pub struct ExtensionsArgs {
     #[arg(long)]
     pub queue: bool,
     #[command(flatten)]
-    pub follow: WatchFlag,
-    #[command(flatten)]
-    pub git: OverrideFlag,
-    #[command(flatten)]
-    pub write: WriteFlags,
+    pub flags: GatedFlags,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -82,7 +76,7 @@ pub(super) async fn run(
     };
     let selection = Selection::read(session, &args.scope).await?;
     let repositories = selection.selected().map(|m| selection.repository(m));
-    let repositories = repositories.collect::<Result<Vec<_>, _>>()?;
+    let repositories: Vec<_> = repositories.try_collect()?;
     let mut groups = groups(&selection, &repositories, factories).await?;
     edit(session, &selection, &mut groups, verb, args).await?;
     let is_changed = groups.iter().any(Group::is_changed);
@@ -91,10 +85,8 @@ pub(super) async fn run(
         session.require_terminal(io)?;
     }
     if session.dry_run == DryRun::Client {
-        let mut lines = Vec::new();
-        for group in groups.iter().filter(|group| group.is_changed()) {
-            lines.extend(group.upload("Would upload"));
-        }
+        let changed = groups.iter().filter(|group| group.is_changed());
+        let mut lines: Vec<_> = changed.flat_map(|g| g.upload("Would upload")).collect();
         let effect = if is_changed {
             "Each of these machines would be drained, installed and rebooted.\nNot checked: what may block that. To check it, use --dry-run=server."
         } else {
@@ -120,10 +112,8 @@ pub(super) async fn run(
             entries::LIMIT
         )));
     }
-    let (base, changes) = (
-        upgrade::installers(old.installers()),
-        [upgrade::installers(&installers)],
-    );
+    let base = upgrade::installers(old.installers());
+    let changes = [upgrade::installers(&installers)];
     let notes = future_machines(old.installers(), &installers);
     let mut cluster = old.clone();
     cluster.spec.upgrades.get_or_insert_default().installers = installers;
@@ -241,11 +231,7 @@ fn future_machines(old: &[InstallerChoice], new: &[InstallerChoice]) -> Vec<Stri
         Some(_) => "This change applies only to the current machines. To include machines that are added later, use --role or --selector.",
         None => "Machines that are added later with the same role or labels also get this installer, including its overlay, kernel arguments and Secure Boot setting.",
     });
-    notes
-        .collect::<BTreeSet<_>>()
-        .into_iter()
-        .map(str::to_owned)
-        .collect()
+    notes.sorted().dedup().map(str::to_owned).collect()
 }
 
 /// Reads the schematic of each repository. `repositories` has one item for each selected machine.

@@ -113,17 +113,15 @@ fn states<'m>(
         State::Missing
     };
     let mut states: BTreeMap<_, _> = listed.iter().map(|name| (current(name), absent)).collect();
-    states.extend(running.into_iter().map(|name| {
+    for name in running {
         let is_removed = is_pending && is_complete && !contains(listed, name);
-        (
-            current(name),
-            if is_removed {
-                State::Removing
-            } else {
-                State::Running
-            },
-        )
-    }));
+        let state = if is_removed {
+            State::Removing
+        } else {
+            State::Running
+        };
+        states.insert(current(name), state);
+    }
     Some(states)
 }
 

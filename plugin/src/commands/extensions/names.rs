@@ -3,6 +3,7 @@
 use ichor_text::printable;
 use ichor_upgrade::Version;
 use ichor_upgrade::extensions::{current, short};
+use itertools::Itertools as _;
 
 use crate::ui::error::Error;
 
@@ -18,10 +19,8 @@ pub(super) fn resolve(
     version: &Version,
     list: &str,
 ) -> Result<String, Error> {
-    let mut found = known.to_vec();
-    found.retain(|name| is_named(name, typed));
-    let mut seen = std::collections::BTreeSet::new();
-    found.retain(|name| seen.insert(*name));
+    let named = known.iter().copied().filter(|name| is_named(name, typed));
+    let found: Vec<_> = named.unique().collect();
     match found[..] {
         [only] => Ok(only.to_owned()),
         [] => {

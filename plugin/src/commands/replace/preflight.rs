@@ -12,9 +12,8 @@ use ichor_text::shell::Command;
 use serde_json::json;
 
 use crate::actions::join;
-use crate::actions::write::Call;
-use crate::actions::write::Joining;
 use crate::actions::write::flow::GatedWrite;
+use crate::actions::write::{Call, Joining};
 use crate::client::access;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;

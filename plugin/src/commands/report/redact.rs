@@ -182,14 +182,11 @@ impl Redactor {
                     let value = self.field(key, Field::of(key, name, object), value);
                     // A later release may add a map whose keys users choose.
                     let is_field = key.chars().all(|c| c.is_ascii_alphabetic()) || is_own(key);
-                    (
-                        if is_field {
-                            key.clone()
-                        } else {
-                            self.words.filter(key)
-                        },
-                        value,
-                    )
+                    if is_field {
+                        (key.clone(), value)
+                    } else {
+                        (self.words.filter(key), value)
+                    }
                 };
                 Value::Object(kept.map(field).collect())
             }

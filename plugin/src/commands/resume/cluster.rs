@@ -14,7 +14,7 @@ use crate::actions::pause::{Route, route, set_paused};
 use crate::client::consent::Consent;
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
-use crate::ui::error::{Error, exit};
+use crate::ui::error::{Error, exit, ichor};
 use crate::ui::io::Io;
 
 /// Releasing a hold does not also resume rollouts that a user has stopped.
@@ -120,7 +120,13 @@ fn held_lines(cluster: &TalosCluster, held: &[HeldWork], here: &str) -> Vec<Stri
     };
     let mut lines = vec![heading.to_owned()];
     for work in held {
-        let (purpose, command) = alternative(work);
+        let (purpose, words) = match work.kind {
+            HeldWorkKind::Removal | HeldWorkKind::Operation => ("cancel", "cancel"),
+            HeldWorkKind::Upgrade => ("review", "plan upgrade"),
+            HeldWorkKind::Join | HeldWorkKind::Unknown => ("review", "status"),
+            HeldWorkKind::Configuration => ("review", "config diff"),
+        };
+        let command = ichor(words, &work.name);
         lines.push(format!("  {}", printable(&work.to_string())));
         lines.push(
             if cluster.is_torn_down() && work.kind == HeldWorkKind::Removal {
@@ -132,14 +138,4 @@ fn held_lines(cluster: &TalosCluster, held: &[HeldWork], here: &str) -> Vec<Stri
         );
     }
     lines
-}
-
-fn alternative(work: &HeldWork) -> (&'static str, Command) {
-    let (purpose, words) = match work.kind {
-        HeldWorkKind::Removal | HeldWorkKind::Operation => ("cancel", "kubectl ichor cancel"),
-        HeldWorkKind::Upgrade => ("review", "kubectl ichor plan upgrade"),
-        HeldWorkKind::Join | HeldWorkKind::Unknown => ("review", "kubectl ichor status"),
-        HeldWorkKind::Configuration => ("review", "kubectl ichor config diff"),
-    };
-    (purpose, Command::new(words).arg(&work.name))
 }

@@ -1,9 +1,9 @@
 //! States the risk before work continues past a damaged machine: `resume --skip` and `--accept-loss`.
 
-use ichor_api::{TalosMachine, TalosOperation};
+use ichor_api::TalosMachine;
 use ichor_diagnosis::advice::next_at_risk;
+use ichor_diagnosis::findings;
 use ichor_diagnosis::holds::{HoldKind, Holder, release};
-use ichor_diagnosis::{findings, objects};
 
 use crate::actions::audit;
 use crate::client::consent::Consent;
@@ -13,23 +13,6 @@ use crate::client::session::Session;
 use crate::client::target::find;
 use crate::ui::error::{Error, ichor};
 use crate::ui::io::Io;
-
-/// Warns if one of `machines` is damaged, and asks on a terminal.
-pub async fn skip(
-    session: &Session,
-    operation: &TalosOperation,
-    machines: &[TalosMachine],
-    io: &mut Io<'_>,
-) -> Result<(), Error> {
-    let names: Vec<_> = machines.iter().map(|m| name_of(&m.metadata)).collect();
-    let is_damaged = |m: &&TalosMachine| {
-        findings::damage(m).is_some() || objects::has_not_recovered(operation, name_of(&m.metadata))
-    };
-    match machines.iter().find(is_damaged) {
-        Some(damaged) => confirm(session, damaged, &names, io).await,
-        None => Ok(()),
-    }
-}
 
 /// Returns the name of the machine's cluster.
 pub async fn accept_loss(session: &Session, name: &str, io: &mut Io<'_>) -> Result<String, Error> {
@@ -47,16 +30,15 @@ pub async fn accept_loss(session: &Session, name: &str, io: &mut Io<'_>) -> Resu
     Ok(machine.spec.cluster_ref.name.clone())
 }
 
-async fn confirm(
+/// Warns that work continues past `damaged`, and asks on a terminal.
+pub async fn confirm(
     session: &Session,
     damaged: &TalosMachine,
     passed: &[&str],
     io: &mut Io<'_>,
 ) -> Result<(), Error> {
-    let (around, name) = (
-        Objects::around(session, damaged).await,
-        name_of(&damaged.metadata),
-    );
+    let name = name_of(&damaged.metadata);
+    let around = Objects::around(session, damaged).await;
     let group = around.group(damaged);
     let cause = findings::damage(damaged).map_or_else(
         || format!("{name} has not recovered since its restart"),

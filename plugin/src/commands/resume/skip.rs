@@ -1,8 +1,10 @@
 //! `kubectl ichor resume --skip`: continues a rollout without some machines.
 
 use ichor_api::{TalosMachine, TalosOperation, names};
-use ichor_diagnosis::advice;
+use ichor_diagnosis::objects::has_not_recovered;
+use ichor_diagnosis::{advice, findings};
 use ichor_text::shell::Command;
+use itertools::Itertools as _;
 
 use super::resume_patch;
 use crate::actions::audit;
@@ -49,21 +51,29 @@ pub async fn run(
             ));
         }
         several => {
-            let commands: Vec<_> = several
-                .iter()
-                .map(|o| {
-                    let resume = ichor("resume", name_of(&o.metadata));
-                    format!("  {}{here}", resume.flag("--skip", &list))
-                })
-                .collect();
-            return Err(Error::usage(format!(
-                "several rollouts are in progress. Name one:\n{}",
-                commands.join("\n")
-            )));
+            let command = |o: &TalosOperation| {
+                let resume = ichor("resume", name_of(&o.metadata));
+                format!("  {}{here}", resume.flag("--skip", &list))
+            };
+            let commands = several.iter().map(command).join("\n");
+            let message = format!("several rollouts are in progress. Name one:\n{commands}");
+            return Err(Error::usage(message));
         }
     };
-    Box::pin(super::consent::skip(session, operation, &machines, io)).await?;
-    add_to_list(session, operation, &skipped).await?;
+    let is_damaged = |m: &&TalosMachine| {
+        findings::damage(m).is_some() || has_not_recovered(operation, name_of(&m.metadata))
+    };
+    if let Some(damaged) = machines.iter().find(is_damaged) {
+        Box::pin(super::consent::confirm(session, damaged, &skipped, io)).await?;
+    }
+    // A retry keeps the skips of other users, and does not release a later failure or pause.
+    let patch = |current: &TalosOperation| {
+        let list = extend_list(current.annotation(names::SKIP), &skipped);
+        let mut patch = resume_patch(operation);
+        patch["metadata"]["annotations"][names::SKIP] = list.into();
+        Ok(Some(patch))
+    };
+    update(session, operation.clone(), patch).await?;
     let name = name_of(&operation.metadata);
     let line = format!(
         "talosoperation.{} {name:?} resumed without {}",
@@ -94,19 +104,4 @@ fn affects(machine: &TalosMachine, operation: &TalosOperation) -> bool {
         || operation.entry(name_of(&machine.metadata)).is_some();
     machine.spec.cluster_ref == operation.spec.cluster_ref
         && (is_target || !machine.is_control_plane())
-}
-
-/// A retry keeps the skips of other users, and does not release a later failure or pause.
-async fn add_to_list(
-    session: &Session,
-    operation: &TalosOperation,
-    skipped: &[&str],
-) -> Result<TalosOperation, Error> {
-    let patch = |current: &TalosOperation| {
-        let list = extend_list(current.annotation(names::SKIP), skipped);
-        let mut patch = resume_patch(operation);
-        patch["metadata"]["annotations"][names::SKIP] = list.into();
-        Ok(Some(patch))
-    };
-    update(session, operation.clone(), patch).await
 }

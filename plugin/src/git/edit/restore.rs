@@ -1,6 +1,7 @@
 //! Restores the text that an object had in an earlier commit, so that no value from the cluster reaches Git.
 
 use ichor_yaml_edit::File;
+use itertools::Itertools as _;
 
 use super::{Editor, broken, check_unencrypted, side_effect};
 use crate::git::build::Build;
@@ -14,7 +15,7 @@ impl<'e> Editor<'e> {
             let before = self.build(None).await?;
             let after = self.restore_one(earlier, &before).await?;
             if let Some(cause) = side_effect(&before, &after, all) {
-                return Err(cause.at(&self.files.iter().cloned().collect::<Vec<_>>().join(", ")));
+                return Err(cause.at(&self.files.iter().join(", ")));
             }
         }
         Ok(())
@@ -28,22 +29,16 @@ impl<'e> Editor<'e> {
     ) -> Result<Build<'e>, Error> {
         let value = |build: &Build<'_>| content(build.found().map(|found| found.1));
         let wanted = content(earlier.value.as_ref());
-        if let Some(old) = earlier
-            .manifest
-            .as_ref()
-            .filter(|_| value(before) != wanted)
+        if let Some(old) = &earlier.manifest
+            && value(before) != wanted
         {
             self.restore_manifest(old, before).await?;
         }
         let mut build = self.build(Some(before)).await?;
         for (file, old) in &earlier.inputs {
-            let Some(current) = self
-                .checkout
-                .read(file)
-                .ok()
-                .filter(|_| value(&build) != wanted)
-            else {
-                continue;
+            let current = match self.checkout.read(file) {
+                Ok(current) if value(&build) != wanted => current,
+                _ => continue,
             };
             self.checkout.write(file, Some(old))?;
             let next = self.build(Some(before)).await?;

@@ -1,6 +1,6 @@
 //! The differences between the pull request APIs of Git hosts.
 
-use base64::Engine as _;
+use data_encoding::BASE64;
 use http::Method;
 use ichor_api::cluster::GitProvider;
 use ichor_k8s::json::text;
@@ -184,7 +184,7 @@ impl Api {
             return format!("Bearer {token}");
         }
         // Basic authentication accepts both passwords and tokens.
-        let pair = base64::engine::general_purpose::STANDARD.encode(format!("{user}:{token}"));
+        let pair = BASE64.encode(format!("{user}:{token}").as_bytes());
         format!("Basic {pair}")
     }
 }

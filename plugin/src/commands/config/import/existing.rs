@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use ichor_k8s::json::text;
 use ichor_yaml_edit::File;
+use itertools::Itertools as _;
 use serde_json::{Value, json};
 
 use crate::commands::config::files::failure;
@@ -77,8 +78,7 @@ impl Existing {
     /// The cluster of the directory's patches, if they all have the same cluster.
     pub fn cluster(&self) -> Option<&str> {
         let mut names = self.texts("TalosConfigPatch", "/spec/clusterRef/name");
-        let first = names.next().filter(|name| !name.is_empty())?;
-        names.all(|name| name == first).then_some(first)
+        names.all_equal_value().ok().filter(|name| !name.is_empty())
     }
 
     /// The priority that follows those of earlier imports, which are negative.

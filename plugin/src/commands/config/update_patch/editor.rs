@@ -26,12 +26,8 @@ pub(super) fn header(namespace: &str, name: &str, reason: Option<&str>) -> Strin
         lines.extend(reason.lines().map(|line| format!("  {line}")));
     }
     lines.push(String::new());
-    let mut text = String::new();
-    for line in lines {
-        text.push_str(format!("# {line}").trim_end());
-        text.push('\n');
-    }
-    text
+    let comment = |line: &String| format!("# {line}").trim_end().to_owned() + "\n";
+    lines.iter().map(comment).collect()
 }
 
 /// The file being edited. Only its owner can read it, because a patch may contain secrets.
@@ -115,14 +111,10 @@ pub(super) async fn opened_with(env: &Env, draft: &Draft) -> Result<(), Error> {
         command.args(["-c", &format!("{editor} \"$@\""), editor]);
         command
     };
-    let ended = command.arg(&draft.path).status().await;
-    match ended {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(failed(&format!(
-            "the editor {editor:?} failed with {status}"
-        ))),
-        Err(error) => Err(failed(&format!(
-            "failed to start the editor {editor:?}: {error}"
-        ))),
-    }
+    let cause = match command.arg(&draft.path).status().await {
+        Ok(status) if status.success() => return Ok(()),
+        Ok(status) => format!("the editor {editor:?} failed with {status}"),
+        Err(error) => format!("failed to start the editor {editor:?}: {error}"),
+    };
+    Err(failed(&cause))
 }

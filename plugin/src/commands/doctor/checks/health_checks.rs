@@ -5,12 +5,18 @@ use ichor_api::rollout::HealthCheck;
 use ichor_diagnosis::age::Clock;
 use ichor_text::shell::Command;
 
-use super::{Check, Found, State, check, passed, title_of, wrong};
+use super::{Check, Found, State, check, passed, title_of, warning, wrong};
 
-/// Whether the agent may list the objects of a health check.
+/// Whether the agent may list the objects of a health check, and whether any exist.
 #[derive(Debug)]
 pub enum Access {
-    Allowed(Matches),
+    /// The check selects at least one object.
+    Matches,
+    Empty,
+    /// The check selects no object, because its namespace does not exist.
+    NoNamespace,
+    /// The agent may list the objects, but the user's request for them failed with this message.
+    Unlisted(String),
     /// The check selects Secrets, which admission refuses.
     Secret,
     /// It lacks permission for this resource, written as `plural.group`.
@@ -21,59 +27,31 @@ pub enum Access {
     Unknown(String),
 }
 
-/// Whether a health check selects any object.
-#[derive(Debug)]
-pub enum Matches {
-    Found,
-    Empty,
-    /// It selects none, because its namespace does not exist.
-    NoNamespace,
-    /// The user's request for the objects failed with this message.
-    Unknown(String),
-}
-
-impl Matches {
-    fn result(&self, allow_empty: bool) -> (State, String) {
-        let (state, message) = match (self, allow_empty) {
-            (Self::Found, _) | (Self::Unknown(_), true) => {
-                (State::Ok, "the agent can list the objects")
-            }
-            (Self::Empty, true) => (State::Ok, "no object matches, which allowEmpty permits"),
-            (Self::NoNamespace, true) => (
-                State::Warning,
-                "the check always passes, because its namespace does not exist",
-            ),
-            (Self::Empty, false) => (
-                State::Wrong,
-                "rollouts are blocked, because no object matches. Correct the check, or set allowEmpty: true if it should pass without objects",
-            ),
-            (Self::NoNamespace, false) => (
-                State::Wrong,
-                "rollouts are blocked, because its namespace does not exist. Correct or remove the check",
-            ),
-            (Self::Unknown(cause), false) => {
-                let message = format!(
-                    "the agent can list the objects, but whether any match is unknown: {cause}"
-                );
-                return (State::Warning, message);
-            }
-        };
-        (state, message.to_owned())
-    }
-}
-
 pub(super) fn report(found: &Found, health: &HealthCheck, access: &Access) -> Check {
     let name = format!("health check {health}");
+    let failed = |message: &str| check(&name, State::Wrong, message);
     match access {
-        // Never suggest a role that reads every Secret, even if admission was bypassed.
-        Access::Secret => check(
+        Access::Unlisted(cause) if !health.allow_empty => warning(
             name,
-            State::Wrong,
-            "a health check cannot read Secrets. Remove it from spec.rollout.healthChecks",
+            format!("the agent can list the objects, but whether any match is unknown: {cause}"),
         ),
-        Access::Allowed(matches) => {
-            let (state, message) = matches.result(health.allow_empty);
-            check(name, state, message)
+        Access::Matches | Access::Unlisted(_) => passed(name, "the agent can list the objects"),
+        Access::Empty if health.allow_empty => {
+            passed(name, "no object matches, which allowEmpty permits")
+        }
+        Access::Empty => failed(
+            "rollouts are blocked, because no object matches. Correct the check, or set allowEmpty: true if it should pass without objects",
+        ),
+        Access::NoNamespace if health.allow_empty => warning(
+            name,
+            "the check always passes, because its namespace does not exist",
+        ),
+        Access::NoNamespace => failed(
+            "rollouts are blocked, because its namespace does not exist. Correct or remove the check",
+        ),
+        // Never suggest a role that reads every Secret, even if admission was bypassed.
+        Access::Secret => {
+            failed("a health check cannot read Secrets. Remove it from spec.rollout.healthChecks")
         }
         Access::Unknown(cause) => check(name, State::Unknown, cause),
         Access::NotServed => wrong(
@@ -96,8 +74,7 @@ pub(super) fn report(found: &Found, health: &HealthCheck, access: &Access) -> Ch
             let message = format!(
                 "rollouts are blocked, because the agent cannot list {resource}. To allow that in all namespaces:"
             );
-            check(name, State::Wrong, message)
-                .with_commands([create, label].map(|c| found.command(c)))
+            failed(&message).with_commands([create, label].map(|c| found.command(c)))
         }
     }
 }
@@ -110,10 +87,8 @@ pub(super) fn results(found: &Found, clock: Clock) -> Vec<Check> {
         let Some(at) = status.and_then(|status| status.checked_at.as_ref()) else {
             continue;
         };
-        let (name, ago) = (
-            title_of("health checks of", &cluster.metadata),
-            clock.ago(at),
-        );
+        let name = title_of("health checks of", &cluster.metadata);
+        let ago = clock.ago(at);
         if cluster.failed_health_checks().is_empty() {
             checks.push(passed(&name, format!("all passed {ago}")));
         }

@@ -12,59 +12,21 @@ use crate::client::resources::agent_container;
 
 const RELEASED_IMAGE: &str = "ghcr.io/maesh-dev/ichor-agent";
 
-/// The tool that last applied the agent's Deployment.
-enum Installer<'a> {
-    /// Describes the object of Argo CD or Flux.
-    Git(String),
-    Helm {
-        release: &'a str,
-        namespace: &'a str,
-    },
-    MakeDeploy,
-    /// A manifest of a release.
-    Release {
-        uses_cert_manager: bool,
-    },
-    /// The user's manifests, with an image from another registry.
-    Overlay,
-}
-
-impl<'a> Installer<'a> {
-    fn of(agent: &'a Deployment) -> Self {
-        let annotation = |key: &str| agent.annotations().get(key).map(String::as_str);
-        let label = |key: &str| agent.labels().get(key).map(String::as_str);
-        let flux = FluxKind::ALL.into_iter().find_map(|kind| {
-            let namespace = label(&format!("{}/namespace", kind.label_prefix()))?;
-            let name = label(&format!("{}/name", kind.label_prefix()))?;
-            Some(format!("the {} {namespace}/{name}", kind.as_str()))
-        });
-        let tracked =
-            annotation("argocd.argoproj.io/tracking-id").and_then(|id| id.split(':').next());
-        let argocd = tracked
-            .or(label("argocd.argoproj.io/instance"))
-            .map(|name| format!("the Argo CD Application {name}"));
-        let helm = annotation("meta.helm.sh/release-name")
-            .zip(annotation("meta.helm.sh/release-namespace"));
-        if let Some(owner) = flux.or(argocd) {
-            Self::Git(owner)
-        } else if let Some((release, namespace)) = helm {
-            Self::Helm { release, namespace }
-        } else if let Some(name) = label("app.kubernetes.io/instance") {
-            // Argo CD 2 sets this label by default.
-            Self::Git(format!("the Argo CD Application {name}"))
-        } else if repository(agent) == RELEASED_IMAGE {
-            let mut args = agent_container(agent)
-                .into_iter()
-                .flat_map(|c| c.args.iter().flatten());
-            Self::Release {
-                uses_cert_manager: args.any(|arg| arg.starts_with("--tls-dir")),
-            }
-        } else if annotation("ichor.maesh.dev/make-deploy").is_some() {
-            Self::MakeDeploy
-        } else {
-            Self::Overlay
-        }
-    }
+/// Describes the object of Argo CD or Flux that last applied the agent's Deployment.
+fn git_owner(agent: &Deployment, has_helm_release: bool) -> Option<String> {
+    let label = |key: &str| agent.labels().get(key).map(String::as_str);
+    let flux = FluxKind::ALL.into_iter().find_map(|kind| {
+        let namespace = label(&format!("{}/namespace", kind.label_prefix()))?;
+        let name = label(&format!("{}/name", kind.label_prefix()))?;
+        Some(format!("the {} {namespace}/{name}", kind.as_str()))
+    });
+    let tracked = agent.annotations().get("argocd.argoproj.io/tracking-id");
+    let application = tracked
+        .and_then(|id| id.split(':').next())
+        .or(label("argocd.argoproj.io/instance"))
+        // Argo CD 2 sets this label by default, but so does Helm.
+        .or(label("app.kubernetes.io/instance").filter(|_| !has_helm_release));
+    flux.or(application.map(|name| format!("the Argo CD Application {name}")))
 }
 
 pub(super) fn image(agent: &Deployment) -> &str {
@@ -114,34 +76,45 @@ pub(super) fn reinstall(found: &Found, name: &str, message: &str) -> Check {
         format!("{command}{variables}")
     };
     let in_checkout = format!("Run this in a checkout of {OWN}:");
-    match Installer::of(agent) {
-        Installer::Git(owner) => failed(Vec::new()).with_hint(&format!(
+    let annotation = |key: &str| agent.annotations().get(key);
+    let helm =
+        annotation("meta.helm.sh/release-name").zip(annotation("meta.helm.sh/release-namespace"));
+    let is_released = repository(agent) == RELEASED_IMAGE;
+    if let Some(owner) = git_owner(agent, helm.is_some()) {
+        failed(Vec::new()).with_hint(&format!(
             "Ichor was installed by {owner}. Set its manifests and the image to {OWN} in Git, and check that it syncs"
-        )),
-        Installer::Helm { release, namespace } => {
-            let helm = |chart: Command, image: &str| {
-                let upgrade = chart.namespace(namespace).words("--reuse-values --set").arg(format_args!("image={image}"));
-                format!("{upgrade}{}", flags.replace(" --context ", " --kube-context "))
-            };
-            let upgrade = Command::new("helm upgrade").arg(release);
-            let image = format!("{}:{OWN}", repository(agent));
-            if repository(agent) == RELEASED_IMAGE {
-                let chart = upgrade.words("oci://ghcr.io/maesh-dev/charts/ichor").flag("--version", env!("CARGO_PKG_VERSION"));
-                // An empty value selects the chart's image, also in later upgrades.
-                return failed(vec![helm(chart, "")]);
-            }
-            let commands = vec![make("make push") + " &&", helm(upgrade.words("deploy/chart"), &image)];
-            failed(commands).with_hint(&in_checkout)
+        ))
+    } else if let Some((release, namespace)) = helm {
+        let helm = |chart: Command, image: &str| {
+            let upgrade = chart.namespace(namespace).words("--reuse-values --set");
+            let flags = flags.replace(" --context ", " --kube-context ");
+            format!("{}{flags}", upgrade.arg(format_args!("image={image}")))
+        };
+        let upgrade = Command::new("helm upgrade").arg(release);
+        if is_released {
+            let chart = upgrade.words("oci://ghcr.io/maesh-dev/charts/ichor");
+            let chart = chart.flag("--version", env!("CARGO_PKG_VERSION"));
+            // An empty value selects the chart's image, also in later upgrades.
+            return failed(vec![helm(chart, "")]);
         }
-        Installer::MakeDeploy => failed(vec![make("make deploy")]).with_hint(&in_checkout),
-        Installer::Release { uses_cert_manager } => {
-            let file = if uses_cert_manager { "/install-cert-manager.yaml" } else { "/install.yaml" };
-            let message = format!("{message}. If you use an overlay, update that. Otherwise:");
-            wrong(name, message, found.kubectl(INSTALL).replacen("/install.yaml", file, 1))
+        let image = format!("{}:{OWN}", repository(agent));
+        let upgrade = helm(upgrade.words("deploy/chart"), &image);
+        failed(vec![make("make push") + " &&", upgrade]).with_hint(&in_checkout)
+    } else if is_released {
+        let mut install = found.kubectl(INSTALL);
+        let args = agent_container(agent).and_then(|c| c.args.as_ref());
+        if args.is_some_and(|args| args.iter().any(|arg| arg.starts_with("--tls-dir"))) {
+            install = install.replacen("/install.yaml", "/install-cert-manager.yaml", 1);
         }
-        Installer::Overlay => failed(vec![make("make push")]).with_hint(&format!(
+        let message = format!("{message}. If you use an overlay, update that. Otherwise:");
+        wrong(name, message, install)
+    } else if annotation("ichor.maesh.dev/make-deploy").is_some() {
+        failed(vec![make("make deploy")]).with_hint(&in_checkout)
+    } else {
+        // The user's manifests have an image from another registry.
+        failed(vec![make("make push")]).with_hint(&format!(
             "Update your manifests to {OWN}, and apply them. To build their image, run this in a checkout of {OWN}:"
-        )),
+        ))
     }
 }
 

@@ -25,11 +25,10 @@ pub(super) fn checks(found: &Found) -> Vec<Check> {
         other => warning(NAME, other.to_string()),
     });
     let problems = recovery.beyond(None);
-    let waits = problems.first().map(|_| {
-        warning(
-            NAME,
-            format!("rollouts wait, because {}", Problem::list(&problems)),
-        )
-    });
-    warnings.chain(waits).collect()
+    let mut checks: Vec<_> = warnings.collect();
+    if !problems.is_empty() {
+        let cause = Problem::list(&problems);
+        checks.push(warning(NAME, format!("rollouts wait, because {cause}")));
+    }
+    checks
 }

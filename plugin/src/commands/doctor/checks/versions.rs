@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use ichor_api::conditions::EXTENSIONS_LOST;
 use ichor_api::upgrade::Component;
 use ichor_upgrade::{compatibility, extensions, running};
+use itertools::Itertools as _;
 
 use super::{Check, Found, title_of, warning};
 use crate::client::resources::{name_of, namespace_of};
@@ -22,7 +23,7 @@ pub(super) fn newer(found: &Found) -> Option<Check> {
     newer.first()?;
     let message = format!(
         "machines run {}, with which this release of Ichor is untested. Until you upgrade Ichor, a new setting needs an entry in spec.allow and a reboot",
-        Vec::from_iter(newer).join(" and ")
+        newer.iter().join(" and ")
     );
     Some(warning("machine versions", message))
 }
