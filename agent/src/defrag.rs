@@ -114,12 +114,9 @@ async fn run(args: &DefragArgs) -> Result<()> {
 }
 
 fn has_member(cluster: &TalosCluster, etcd: &Etcd) -> bool {
-    let recorded = cluster
-        .status
-        .iter()
-        .flat_map(|s| &s.etcd)
-        .flat_map(|etcd| &etcd.members);
+    let recorded = cluster.status.iter().flat_map(|s| &s.etcd);
     recorded
+        .flat_map(|etcd| &etcd.members)
         .filter_map(|member| parse_etcd_id(&member.id))
         .any(|id| etcd.members.iter().any(|m| m.id == id))
 }
@@ -170,10 +167,8 @@ impl Run<'_> {
                 Ok(etcd) if let Some(lost) = etcd.lost_since(before) => {
                     pace.report(format!("Waiting for {} to respond again", lost.name));
                 }
-                Ok(etcd)
-                    if let Some(busy) = self
-                        .unconfirmed
-                        .and_then(|id| etcd.absent.get(&id).cloned()) =>
+                Ok(ref etcd)
+                    if let Some(busy) = self.unconfirmed.and_then(|id| etcd.absent.get(&id)) =>
                 {
                     let advice = "If it is dead, choose another --state";
                     pace.report(format!(

@@ -14,7 +14,6 @@ mod journal;
 mod loss;
 mod members;
 mod observe;
-mod output;
 mod plan;
 mod source;
 mod survey;
@@ -25,7 +24,7 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use ichor_talos::TalosConfig;
 use ichor_text::count;
@@ -37,14 +36,15 @@ pub use self::args::RestoreArgs;
 use self::error::{Error, Refusal, Result};
 use self::execute::Execution;
 use self::journal::{Entry, Log, Plan, Progress, Target};
-use self::output::line;
 use crate::runtime::failpoint;
+use crate::runtime::table::locked;
 use crate::workstation;
+use crate::workstation::output::{line, note};
 
 /// Runs or resumes a restore. It blocks on files and on the terminal, so it must not be spawned.
 pub async fn restore(args: RestoreArgs) -> ExitCode {
     let fail = |error: Error| {
-        output::note(format_args!("error: {error}"));
+        note(format_args!("error: {error}"));
         ExitCode::from(error.exit_code())
     };
     let (config, mut log) = match open(&args) {
@@ -65,7 +65,7 @@ pub async fn restore(args: RestoreArgs) -> ExitCode {
         )),
         Err(error) => {
             let code = fail(error);
-            output::note(unfinished(&args.state, is_started));
+            note(unfinished(&args.state, is_started));
             return code;
         }
     }
@@ -89,6 +89,10 @@ pub(crate) async fn save_snapshot(
     Ok(())
 }
 
+fn heading(step: u8, title: &str) {
+    line(format_args!("[{step}/7] {title}"));
+}
+
 /// The last line of a run that has not completed a restore.
 fn unfinished(state: &Path, is_started: bool) -> String {
     if !is_started {
@@ -107,16 +111,15 @@ async fn exit_on(kind: SignalKind, state: PathBuf, is_started: Arc<Mutex<bool>>)
     };
     signals.recv().await;
     // While this is locked, the restore cannot start.
-    let is_started = is_started.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_started = locked(&is_started);
     // Ctrl-C can also have closed a pipe, and a panic here would let the restore continue.
     let _ = writeln!(io::stderr(), "\n{}", unfinished(&state, *is_started));
     std::process::exit(128 + kind.as_raw_value());
 }
 
 fn open(args: &RestoreArgs) -> Result<(TalosConfig, Log)> {
-    let text = source::read(&workstation::talosconfig_path(args.talosconfig.as_deref()))?;
-    let config = TalosConfig::parse(&text, Timestamp::now())?;
-    workstation::state::check(&args.state, "restore").map_err(error::Refusal::Occupied)?;
+    let config = workstation::talosconfig(args.talosconfig.as_deref())?;
+    workstation::state::check(&args.state, "restore").map_err(Refusal::Occupied)?;
     workstation::state::create(&args.state, "restore").map_err(Error::file(&args.state))?;
     Ok((config, Log::open(&args.state)?))
 }
@@ -146,13 +149,8 @@ async fn run(args: &RestoreArgs, config: &TalosConfig, log: &mut Log) -> Result<
             .into_iter()
             .try_for_each(|name| log.record(Entry::Offline(name)))?;
         if log.progress.bootstrap.is_none() {
-            unrescued = Box::pin(source::rescue_again(
-                args,
-                config,
-                &plan.machines,
-                &log.progress,
-            ))
-            .await?;
+            let rescue = source::rescue_again(args, config, &plan.machines, &log.progress);
+            unrescued = Box::pin(rescue).await?;
         }
     } else {
         let Some(plan) = plan::prepare(args, config).await? else {
@@ -178,19 +176,12 @@ fn check_resume(args: &RestoreArgs, progress: &Progress) -> Result<Vec<String>, 
     }
     let is_offline = |target: &&Target| args.offline.iter().any(|name| target.peer().matches(name));
     let (offline, remaining): (Vec<_>, Vec<_>) = plan.machines.iter().partition(is_offline);
-    let known: Vec<_> = plan
-        .machines
-        .iter()
-        .map(Target::peer)
-        .chain(plan.offline.clone())
-        .collect();
+    let mut known = plan.offline.clone();
+    known.extend(plan.machines.iter().map(Target::peer));
     let is_known = |name: &String| known.iter().any(|peer| peer.matches(name));
     let nodes: Vec<_> = args.nodes.iter().map(ToString::to_string).collect();
-    if !nodes.iter().all(is_known)
-        || remaining
-            .iter()
-            .any(|target| !nodes.contains(&target.address))
-    {
+    let is_listed = |target: &&Target| nodes.contains(&target.address);
+    if !nodes.iter().all(is_known) || !remaining.iter().all(is_listed) {
         return Err(Refusal::OtherRestore("--nodes"));
     }
     if let Some(name) = args.offline.iter().find(|name| !is_known(name)) {
@@ -201,10 +192,7 @@ fn check_resume(args: &RestoreArgs, progress: &Progress) -> Result<Vec<String>, 
             "the machine that receives the snapshot is offline",
         ));
     }
-    Ok(offline
-        .into_iter()
-        .map(|target| target.name.clone())
-        .collect())
+    Ok(offline.iter().map(|target| target.name.clone()).collect())
 }
 
 fn summarize(plan: &Plan, discarded: Option<PathBuf>) {

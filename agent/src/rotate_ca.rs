@@ -147,10 +147,8 @@ async fn run(args: &RotateCaArgs) -> Result<()> {
     let progress = Progress::of(entries);
     let goal = progress.requested(args)?;
     let matches = |cluster: &TalosCluster| {
-        let mut names = args
-            .cluster
-            .iter()
-            .chain(progress.plan.as_ref().map(|plan| &plan.cluster));
+        let planned = progress.plan.as_ref().map(|plan| &plan.cluster);
+        let mut names = args.cluster.iter().chain(planned);
         names.all(|name| [cluster.name_any(), full_name(cluster)].contains(name))
     };
     let cluster = Cluster::find(&args.common, matches).await?;
@@ -182,11 +180,8 @@ async fn run(args: &RotateCaArgs) -> Result<()> {
             Stage::Accepting | Stage::Issuing => "Every talosconfig will need replacing.",
         })?;
         if progress.plan.is_none() {
-            save_snapshot(
-                &connect(&args.common.talosconfig()?, &machines[0].address)?,
-                &args.state,
-            )
-            .await?;
+            let client = connect(&args.common.talosconfig()?, &machines[0].address)?;
+            save_snapshot(&client, &args.state).await?;
             state.record(&Entry::Rotation(Box::new(plan.clone())))?;
             failpoint::hit("rotate-after-plan");
         }
@@ -239,25 +234,13 @@ async fn prepare(args: &RotateCaArgs, cluster: &Cluster, machines: &[Machine]) -
         .ok_or(Refusal::NoControlPlane)?;
     let agent = cluster.credentials().talos(object).await.ok();
     // The agent gains no role.
-    let roles = agent.as_ref().map(|agent| &agent.roles).or(object
-        .status
-        .as_ref()
-        .map(|status| &status.talosconfig_roles));
-    let only_observes = roles.is_none_or(|roles| !Ability::Manage.is_granted_by(roles));
-    let keys = Keys::generate(
-        settings.ca,
-        &admin,
-        agent.as_deref(),
-        needed_for(if only_observes {
-            Mode::Observe
-        } else {
-            Mode::Manage
-        }),
-    )?;
-    for (Machine { name, .. }, seen) in machines
-        .iter()
-        .zip(Inspector::new(&keys)?.all(machines).await)
-    {
+    let reported = object.status.as_ref().map(|s| &s.talosconfig_roles);
+    let mode = match agent.as_ref().map(|agent| &agent.roles).or(reported) {
+        Some(roles) if Ability::Manage.is_granted_by(roles) => Mode::Manage,
+        _ => Mode::Observe,
+    };
+    let keys = Keys::generate(settings.ca, &admin, agent.as_deref(), needed_for(mode))?;
+    for (Machine { name, .. }, seen) in Inspector::new(&keys)?.all(machines).await {
         let seen = seen.map_err(|cause| Refusal::Unavailable(name.clone(), cause))?;
         seen.stage
             .ok_or_else(|| Refusal::ForeignAuthority(name.clone()))?;
@@ -265,11 +248,8 @@ async fn prepare(args: &RotateCaArgs, cluster: &Cluster, machines: &[Machine]) -
             .apply(&seen.configuration, &keys)
             .ok_or_else(|| Refusal::Uneditable(name.clone()))?;
     }
-    let owner = Owner::new(
-        object.backup_prefix(),
-        object.name_any(),
-        &agent.as_deref().unwrap_or(&admin).ca_pem,
-    );
+    let authority = &agent.as_deref().unwrap_or(&admin).ca_pem;
+    let owner = Owner::new(object.backup_prefix(), object.name_any(), authority);
     let backups = object
         .spec
         .backup
@@ -291,14 +271,13 @@ async fn leave_out(offline: &[String], machines: &mut Vec<Machine>, keys: &Keys)
             .ok_or_else(refusal)?;
         // A machine that was wiped has another certificate.
         let seen = Inspector::new(keys)?.one(&machine).await;
-        if machines.is_empty()
-            || !matches!(
-                seen,
-                Err(Unavailable::Call(
-                    CallError::Unreachable(_) | CallError::Credentials(_)
-                ))
-            )
-        {
+        let is_offline = matches!(
+            seen,
+            Err(Unavailable::Call(
+                CallError::Unreachable(_) | CallError::Credentials(_)
+            ))
+        );
+        if machines.is_empty() || !is_offline {
             return Err(refusal().into());
         }
     }
@@ -306,10 +285,7 @@ async fn leave_out(offline: &[String], machines: &mut Vec<Machine>, keys: &Keys)
 }
 
 async fn show(machines: &[Machine], keys: &Keys) -> Result<()> {
-    for (Machine { name, .. }, seen) in machines
-        .iter()
-        .zip(Inspector::new(keys)?.all(machines).await)
-    {
+    for (Machine { name, .. }, seen) in Inspector::new(keys)?.all(machines).await {
         match seen {
             Ok(seen) => detail(format_args!(
                 "{name} now {}",

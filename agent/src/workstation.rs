@@ -40,12 +40,7 @@ pub struct CommonArgs {
 
 impl CommonArgs {
     pub fn talosconfig(&self) -> Result<TalosConfig> {
-        let path = talosconfig_path(self.talosconfig.as_deref());
-        let bytes = std::fs::read(&path).map_err(Error::file(&path))?;
-        Ok(TalosConfig::parse(
-            &ichor_text::decode(&bytes).unwrap_or_default(),
-            Timestamp::now(),
-        )?)
+        talosconfig(self.talosconfig.as_deref())
     }
 
     pub fn confirm(&self, warning: &str) -> Result<()> {
@@ -55,15 +50,13 @@ impl CommonArgs {
     }
 }
 
-pub fn talosconfig_path(given: Option<&Path>) -> PathBuf {
-    given.map_or_else(
-        || {
-            std::env::home_dir()
-                .unwrap_or_default()
-                .join(".talos/config")
-        },
-        Path::to_owned,
-    )
+/// Reads the `given` talosconfig, or else the user's default one.
+pub fn talosconfig(given: Option<&Path>) -> Result<TalosConfig> {
+    let home = std::env::home_dir().unwrap_or_default();
+    let path = given.map_or_else(|| home.join(".talos/config"), Path::to_owned);
+    let bytes = std::fs::read(&path).map_err(Error::file(&path))?;
+    let text = ichor_text::decode(&bytes).unwrap_or_default();
+    Ok(TalosConfig::parse(&text, Timestamp::now())?)
 }
 
 /// The client keeps one connection, so a later call reaches the boot that was observed, or fails.

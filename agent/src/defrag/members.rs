@@ -10,6 +10,7 @@ use ichor_talos::model::AlarmKind;
 use ichor_talos::{CallError, TalosConfig};
 use ichor_text::shell::Command;
 use ichor_yaml_edit::File;
+use itertools::Itertools as _;
 
 use crate::workstation::connect;
 use crate::workstation::error::Error;
@@ -119,13 +120,10 @@ pub(super) struct Etcd {
 impl Etcd {
     pub(super) async fn read(config: &TalosConfig, nodes: &[NodeAddress]) -> Result<Self, Refusal> {
         let (mut members, mut failure) = (Vec::new(), "etcd has no quorum".to_owned());
-        for result in join_all(
-            nodes
-                .iter()
-                .map(|node| Member::read(config, node.to_string())),
-        )
-        .await
-        {
+        let reads = nodes
+            .iter()
+            .map(|node| Member::read(config, node.to_string()));
+        for result in join_all(reads).await {
             match result {
                 Ok(member) if member.leader.is_some() && !member.is_learner => members.push(member),
                 Ok(_) => {}
@@ -155,15 +153,12 @@ impl Etcd {
         let absent = listed
             .iter()
             .filter(|l| members.iter().all(|m| m.id != l.id.0));
+        let absent = absent.map(|l| {
+            let description = format!("{}, which does not respond as a healthy voter", l.name);
+            (l.id.0, description)
+        });
         Ok(Self {
-            absent: absent
-                .map(|l| {
-                    (
-                        l.id.0,
-                        format!("{}, which does not respond as a healthy voter", l.name),
-                    )
-                })
-                .collect(),
+            absent: absent.collect(),
             alarms: alarms.iter().map(|alarm| alarm.kind).collect(),
             members,
         })
@@ -209,27 +204,18 @@ impl Etcd {
 
     /// Whether `NOSPACE` may be disarmed.
     pub(super) fn check_room(&self) -> Result<(), Refusal> {
-        let Some(full) = self
-            .members
-            .iter()
-            .find(|m| percent(m.size, m.quota) >= Some(FULL_PERCENT))
-        else {
+        let is_full = |m: &&Member| percent(m.size, m.quota) >= Some(FULL_PERCENT);
+        let Some(full) = self.members.iter().find(is_full) else {
             return Ok(());
         };
-        let quota = full
-            .quota
-            .unwrap_or_default()
-            .max(full.size)
-            .saturating_mul(2);
-        let patch = Quota::patch(quota, full.has_etcd_document);
-        let hosts: Vec<_> = self
+        let needed = full.quota.unwrap_or_default().max(full.size);
+        let patch = Quota::patch(needed.saturating_mul(2), full.has_etcd_document);
+        let addresses = self
             .members
             .iter()
-            .flat_map(|m| NodeAddress::parse(&m.address))
-            .map(|address| address.host)
-            .collect();
+            .flat_map(|m| NodeAddress::parse(&m.address));
         let stage = Command::new("talosctl")
-            .flag("-n", hosts.join(","))
+            .flag("-n", addresses.map(|address| address.host).join(","))
             .words("patch machineconfig --mode=staged")
             .flag("--patch", patch);
         Err(Refusal::StillFull(full.name.clone(), stage))

@@ -138,11 +138,9 @@ pub(super) fn identity(
     survivors: &[Objects],
 ) -> Result<(), Refusal> {
     let trusted = certificates(source.authorities.as_bytes());
-    let configurations = machines.iter().flat_map(|m| {
-        m.configurations
-            .iter()
-            .map(move |documents| (&m.name, documents))
-    });
+    let configurations = machines
+        .iter()
+        .flat_map(|m| std::iter::repeat(&m.name).zip(&m.configurations));
     let authorities: Vec<_> = configurations
         .filter_map(|(name, documents)| Some((name, authority(documents)?)))
         .collect();
@@ -157,17 +155,10 @@ pub(super) fn identity(
         other.map(|(name, _)| format!("{name} has a different Kubernetes CA"))
     } else if uids.is_empty() {
         let mut urls = members.iter().flat_map(|member| &member.peer_urls);
-        let is_known = urls.any(|url| {
-            machines
-                .iter()
-                .any(|machine| host(&machine.address) == host(url))
-        });
+        let is_known = urls.any(|url| machines.iter().any(|m| host(&m.address) == host(url)));
         (!is_known).then(|| "its Kubernetes CA cannot be compared, and none of its members has an address in --nodes".to_owned())
     } else {
-        let is_known = source
-            .cluster_uid
-            .as_ref()
-            .is_some_and(|uid| uids.contains(&uid));
+        let is_known = source.cluster_uid.iter().any(|uid| uids.contains(&uid));
         (!is_known).then(|| "its namespace kube-system has a different UID".to_owned())
     };
     problem.map(Refusal::OtherCluster).map_or(Ok(()), Err)

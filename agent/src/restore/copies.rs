@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::database::keep;
-use super::output::detail;
+use crate::workstation::output::detail;
 
 pub(super) const RESCUE: &str = "rescue-";
 /// Replaces [`RESCUE`] once a restore has gone back to an earlier revision.

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,7 +14,8 @@ use ichor_talos::CallError;
 use tokio::time::timeout;
 
 use super::error::{Error, Refusal, Result};
-use super::output::{Metered, detail};
+use crate::workstation::output::{Metered, detail};
+use crate::workstation::state::create_private;
 
 /// The unmodified snapshot that is restored.
 pub(super) const SOURCE: &str = "source.snap";
@@ -94,14 +94,7 @@ fn failed(path: &Path) -> impl Fn(snapshot::Error) -> Error {
 }
 
 fn create(path: &Path) -> Result<File> {
-    let mut options = File::options();
-    options
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600);
-    options.open(path).map_err(Error::file(path))
+    create_private(path).map_err(Error::file(path))
 }
 
 /// Renames a file durably. After the wipe, it may be the only copy of the cluster's data.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use ichor_backup::{encryption_at_rest, layers, snapshot, store};
 use ichor_lock::JournalError;
-use ichor_talos::{CallError, ConfigError};
+use ichor_talos::CallError;
 use ichor_text::shell::Command;
 
 pub(super) type Result<T, E = Error> = std::result::Result<T, E>;
@@ -21,8 +21,8 @@ pub(super) enum Error {
         "the journal is damaged or was written by another version: {0}. Resume with the version that started the restore"
     )]
     JournalEntry(#[from] serde_json::Error),
-    #[error("the talosconfig {0}. Select another with --talosconfig")]
-    Talosconfig(String),
+    #[error(transparent)]
+    Talosconfig(#[from] crate::workstation::error::Error),
     #[error("cannot inspect {0}: {1}. Try again, or power the machine off and add it to --offline")]
     Inspect(String, CallError),
     #[error(transparent)]
@@ -47,8 +47,8 @@ pub(super) enum Error {
     NeedsConfirmation,
     #[error("the restore was canceled")]
     Declined,
-    #[error("timed out. {0}. Check the machine's console, or run: talosctl dmesg")]
-    Timeout(String),
+    #[error("{0}. Check the machine's console, or run: talosctl dmesg")]
+    Timeout(#[from] crate::workstation::pace::Stalled),
     #[error("gave up after repeated attempts. {0}. Find the cause with: talosctl dmesg")]
     Attempts(String),
 }
@@ -179,11 +179,5 @@ impl Error {
             Self::Refused(_) => 3,
             _ => 1,
         }
-    }
-}
-
-impl From<ConfigError> for Error {
-    fn from(error: ConfigError) -> Self {
-        Self::Talosconfig(crate::workstation::error::describe(error))
     }
 }

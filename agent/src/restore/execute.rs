@@ -16,9 +16,9 @@ use super::decide::{Step, decide, is_voter};
 use super::error::{Error, Refusal, Result};
 use super::journal::{Call, Entry, Intent, Log, Outcome, Target};
 use super::observe::{Observed, connect, observe};
-use super::output::{Metered, detail, heading};
-use super::{RestoreArgs, members, source};
+use super::{RestoreArgs, heading, members, source};
 use crate::runtime::failpoint;
+use crate::workstation::output::{Metered, detail};
 use crate::workstation::pace::Pace;
 
 const CALL_DEADLINE: Duration = Duration::from_secs(60);
@@ -90,10 +90,8 @@ impl<'a> Execution<'a> {
         let mut sent = BTreeMap::new();
         // A second Bootstrap would interrupt a restore that an earlier run may have started.
         if let Some((boot_id, Outcome::Unknown)) = &log.progress.bootstrap {
-            sent.insert(
-                (Call::Bootstrap, plan.machines[0].name.clone()),
-                vec![(boot_id.clone(), now)],
-            );
+            let key = (Call::Bootstrap, plan.machines[0].name.clone());
+            sent.insert(key, vec![(boot_id.clone(), now)]);
         }
         Ok(Self {
             args,
@@ -116,13 +114,8 @@ impl<'a> Execution<'a> {
         }
         loop {
             let progress = &self.log.progress;
-            let probes = join_all(
-                progress
-                    .plan
-                    .machines
-                    .iter()
-                    .map(|target| Probe::new(self.config, target.clone())),
-            );
+            let targets = progress.plan.machines.iter().cloned();
+            let probes = join_all(targets.map(|target| Probe::new(self.config, target)));
             let (probes, offline) =
                 tokio::join!(probes, members::check_offline(self.config, &progress.plan));
             // Once the data is restored, an offline machine may be wiped and join.
@@ -141,10 +134,7 @@ impl<'a> Execution<'a> {
                 }
                 result => result?,
             }
-            self.pace
-                .pause()
-                .await
-                .map_err(|stalled| Error::Timeout(stalled.0))?;
+            self.pace.pause().await?;
         }
     }
 
@@ -178,14 +168,8 @@ impl<'a> Execution<'a> {
         let ((client, seen), name) = (probe.reached()?, &probe.target.name);
         if call == Call::Reset && self.unrescued.contains(name) {
             let target = std::slice::from_ref(&probe.target);
-            let unread = Box::pin(source::rescue_again(
-                self.args,
-                self.config,
-                target,
-                &self.log.progress,
-            ))
-            .await?;
-            if unread.is_empty() {
+            let rescue = source::rescue_again(self.args, self.config, target, &self.log.progress);
+            if Box::pin(rescue).await?.is_empty() {
                 self.unrescued.retain(|other| other != name);
                 self.pace.advance();
             }
@@ -228,17 +212,12 @@ impl<'a> Execution<'a> {
             Call::Reset => {
                 let partitions = Partitions::new(&probe.target.partition)
                     .map_err(|_| Refusal::Outdated("it names no partition"))?;
+                let request = ResetRequest {
+                    partitions,
+                    reboot: true,
+                };
                 failpoint::hit("restore-reset-after-intent");
-                let result = client
-                    .reset(
-                        permit,
-                        &ResetRequest {
-                            partitions,
-                            reboot: true,
-                        },
-                        CALL_DEADLINE,
-                    )
-                    .await;
+                let result = client.reset(permit, &request, CALL_DEADLINE).await;
                 failpoint::hit("restore-reset-after-call");
                 result.map(drop)
             }
@@ -330,11 +309,8 @@ impl<'a> Execution<'a> {
         sleep(Duration::from_secs(5 * self.repairs.pow(2) as u64)).await;
         self.pace
             .report("Defragmenting etcd and clearing its alarms".to_owned());
-        for (client, _) in probes
-            .iter()
-            .flat_map(|probe| &probe.result)
-            .filter(|(_, seen)| is_voter(seen))
-        {
+        let reached = probes.iter().flat_map(|probe| &probe.result);
+        for (client, _) in reached.filter(|(_, seen)| is_voter(seen)) {
             client.defragment_etcd(self.args.timeout).await?;
             client.disarm_etcd_alarms().await?;
         }

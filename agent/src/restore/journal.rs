@@ -1,12 +1,13 @@
 //! The journal's entries, and the progress that they add up to.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use ichor_lock::{Journal, Permit};
 use serde::{Deserialize, Serialize};
 
 use super::error::Result;
+use crate::runtime::table::locked;
 
 /// What the user confirmed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -121,13 +122,9 @@ impl Progress {
                 self.bootstrap = self.bootstrap.take().map(|(boot_id, _)| (boot_id, outcome));
             }
             Entry::Offline(name) => {
-                let removed = self
-                    .plan
-                    .machines
-                    .extract_if(.., |machine| machine.name == name);
-                self.plan
-                    .offline
-                    .extend(removed.map(|machine| machine.peer()));
+                let plan = &mut self.plan;
+                let removed = plan.machines.extract_if(.., |machine| machine.name == name);
+                plan.offline.extend(removed.map(|machine| machine.peer()));
             }
             Entry::DataConfirmed => self.is_data_confirmed = true,
             Entry::Finished => *self = Self::default(),
@@ -174,14 +171,10 @@ impl Log {
     }
 
     pub(super) fn permit(&mut self, intent: Intent) -> Result<Permit<'_>> {
-        *self
-            .is_started
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = true;
+        *locked(&self.is_started) = true;
         let (step, entry) = (format!("{:?}", intent.call), Entry::Intent(intent));
-        let permit = self
-            .journal
-            .permit(&step, &serde_json::to_string(&entry)?)?;
+        let line = serde_json::to_string(&entry)?;
+        let permit = self.journal.permit(&step, &line)?;
         self.progress.apply(entry);
         self.progress.is_attended = true;
         Ok(permit)

@@ -6,11 +6,12 @@ use ichor_backup::contents::Member;
 use ichor_talos::address::NodeAddress;
 use ichor_talos::{CallError, MachineType, TalosClient, TalosConfig, maintenance};
 use ichor_text::shell::Command;
+use itertools::Itertools as _;
 
 use super::error::Refusal;
 use super::journal::{Peer, Plan};
 use super::observe::observe;
-use super::survey::{Survey, Unavailable};
+use super::survey::Survey;
 
 /// The host in an address or in a peer URL.
 pub(super) fn host(text: &str) -> String {
@@ -30,11 +31,8 @@ impl Peer {
     }
 
     pub(super) fn matches(&self, name_or_address: &str) -> bool {
-        self.name == name_or_address
-            || self
-                .addresses
-                .iter()
-                .any(|address| host(address) == host(name_or_address))
+        let is_same = |address: &String| host(address) == host(name_or_address);
+        self.name == name_or_address || self.addresses.iter().any(is_same)
     }
 }
 
@@ -58,14 +56,9 @@ pub(super) fn absent<'a>(survey: &Survey, stored: impl Iterator<Item = &'a Membe
         })
         // Discovery remembers a reinstalled machine's former ID for 30 minutes.
         .filter(|peer| !machines.iter().any(|m| peer.matches(&m.address)));
-    let unreachable = survey.unreachable.iter().map(|(address, error)| Peer {
-        name: address.host.clone(),
-        addresses: vec![address.host.clone()],
-        in_maintenance: matches!(error, Unavailable::Maintenance),
-    });
 
     let mut absent: Vec<Peer> = Vec::new();
-    for peer in members.chain(discovered).chain(unreachable) {
+    for peer in members.chain(discovered).chain(survey.unreachable.clone()) {
         match absent.iter_mut().find(|known| {
             known.matches(&peer.name) || peer.addresses.iter().any(|a| known.matches(a))
         }) {
@@ -108,33 +101,22 @@ pub(super) fn account(survey: &Survey, absent: &[Peer], offline: &[String]) -> R
             Refusal::UnknownOffline(name.clone())
         });
     }
-    let (names, details): (Vec<_>, Vec<_>) = absent
-        .iter()
-        .filter(|peer| !peer.in_maintenance && !offline.iter().any(|name| peer.matches(name)))
-        .map(|peer| {
-            (
-                peer.name.as_str(),
-                format!("{} ({})", peer.name, peer.addresses.join(", ")),
-            )
-        })
-        .unzip();
-    if names.is_empty() {
+    let mut missing = absent.to_vec();
+    missing.retain(|peer| !peer.in_maintenance && !offline.iter().any(|name| peer.matches(name)));
+    if missing.is_empty() {
         return Ok(());
     }
+    let describe = |peer: &Peer| format!("{} ({})", peer.name, peer.addresses.join(", "));
     Err(Refusal::Unaccounted {
-        details: details.join(", "),
-        flag: Command::new("").flag("--offline", names.join(",")),
+        details: missing.iter().map(describe).join(", "),
+        flag: Command::new("").flag("--offline", missing.iter().map(|peer| &peer.name).join(",")),
     })
 }
 
 /// Fails if a control plane that is declared offline responds and may have etcd data.
 pub(super) async fn check_offline(config: &TalosConfig, plan: &Plan) -> Result<(), Refusal> {
     let peers = plan.offline.iter();
-    let addresses = peers.flat_map(|peer| {
-        peer.addresses
-            .iter()
-            .map(move |address| (&peer.name, address))
-    });
+    let addresses = peers.flat_map(|peer| std::iter::repeat(&peer.name).zip(&peer.addresses));
     let probes = addresses.map(|(name, address)| async move {
         let client = TalosClient::connect(config, address).ok()?;
         let node_id = match client.identity().await {
@@ -150,10 +132,6 @@ pub(super) async fn check_offline(config: &TalosConfig, plan: &Plan) -> Result<(
             || observe(&client).await.is_ok_and(|seen| seen.is_empty());
         (!is_harmless).then(|| Refusal::NotOffline(name.clone()))
     });
-    join_all(probes)
-        .await
-        .into_iter()
-        .flatten()
-        .next()
-        .map_or(Ok(()), Err)
+    let mut refusals = join_all(probes).await.into_iter().flatten();
+    refusals.next().map_or(Ok(()), Err)
 }

@@ -8,6 +8,7 @@ use ichor_backup::encryption_at_rest::Keys;
 use ichor_talos::TalosConfig;
 use ichor_text::count;
 use ichor_text::shell::Command;
+use itertools::Itertools as _;
 use jiff::{SignedDuration, Timestamp};
 
 use super::args::{Check, RestoreArgs};
@@ -16,10 +17,10 @@ use super::database::{Database, SOURCE};
 use super::error::{Error, Refusal, Result};
 use super::journal::{Plan, Target};
 use super::observe::connect;
-use super::output::{self, detail, heading, line};
 use super::survey::Survey;
-use super::{checks, loss, members, source};
+use super::{checks, heading, loss, members, source};
 use crate::runtime::failpoint;
+use crate::workstation::output::{detail, line, types};
 
 impl RestoreArgs {
     pub(super) fn require(&self, check: Check, result: Result<(), Refusal>) -> Result<(), Refusal> {
@@ -68,15 +69,9 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
         .iter()
         .map(|copy| copy.contents.objects(&keys))
         .collect();
-    args.require(
-        Check::Identity,
-        checks::identity(
-            &survey.machines,
-            &objects,
-            &source.contents.members,
-            &survivors,
-        ),
-    )?;
+    let stored = &source.contents.members;
+    let identity = checks::identity(&survey.machines, &objects, stored, &survivors);
+    args.require(Check::Identity, identity)?;
     let bumped_revision = bump::target(&source.summary, Timestamp::now()).filter(|_| !args.no_bump);
     let machines = targets(args, &survey, &source, bumped_revision.is_some())?;
     detail(format_args!(
@@ -123,14 +118,11 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
     offer_earlier_copies(earlier, &rescued, highest);
     let databases: Vec<_> = survivors.iter().chain([&objects]).collect();
     let mut unaccepted = describe_wipes(config, &survey, &plan, &databases).await?;
-    unaccepted.retain(|name| {
-        !args
-            .accept_data_loss
-            .iter()
-            .any(|accepted| accepted == "*" || accepted == name)
-    });
+    for accepted in &args.accept_data_loss {
+        unaccepted.retain(|name| accepted != "*" && accepted != name);
+    }
     let accept = (!unaccepted.is_empty())
-        .then(|| Command::new("").flag("--accept-data-loss", Vec::from_iter(unaccepted).join(",")));
+        .then(|| Command::new("").flag("--accept-data-loss", unaccepted.iter().join(",")));
 
     if args.dry_run {
         line("Dry run: no machine was changed. To restore, repeat the command without --dry-run.");
@@ -147,8 +139,8 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
     if let Some(flag) = accept {
         return Err(Refusal::LocalData(flag).into());
     }
-    if !args.yes {
-        output::ask()?;
+    if !args.yes && !types("This cannot be undone.", "restore").ok_or(Error::NeedsConfirmation)? {
+        return Err(Error::Declined);
     }
     redundant.0.clear();
     plan.confirmed_at = Timestamp::now().as_second();
@@ -212,14 +204,10 @@ fn targets(
     let mut targets = Vec::new();
     for machine in &survey.machines {
         checks::configuration(machine)?;
-        args.require(
-            Check::Version,
-            checks::version(machine, source.summary.storage_version.as_deref()),
-        )?;
-        args.require(
-            Check::Encryption,
-            checks::encryption(machine, &source.contents),
-        )?;
+        let version = checks::version(machine, source.summary.storage_version.as_deref());
+        args.require(Check::Version, version)?;
+        let encryption = checks::encryption(machine, &source.contents);
+        args.require(Check::Encryption, encryption)?;
         // While the old cluster has quorum, an empty machine can join it at any moment. Otherwise,
         // data that appears later was not rescued, and stops the restore.
         let needs_wipe = machine.observed.has_data || survey.quorum_witness().is_some();

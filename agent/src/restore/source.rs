@@ -5,6 +5,7 @@ use std::path::Path;
 
 use ichor_backup::catalog::Stored;
 use ichor_backup::layers::Identities;
+use ichor_backup::snapshot::Error::Incomplete;
 use ichor_backup::store::{self, Store};
 use ichor_backup::{bump, catalog};
 use ichor_talos::recovery::ETCD_DATABASE;
@@ -19,7 +20,7 @@ use super::database::{Database, PARTIAL, download, keep};
 use super::error::{Error, Refusal, Result};
 use super::journal::{Progress, Target};
 use super::observe::{Observed, Service, connect, observe};
-use super::output::detail;
+use crate::workstation::output::detail;
 
 /// Takes a snapshot of a running member, which needs no quorum.
 pub(super) async fn snapshot(client: &TalosClient, state: &Path) -> Result<Database> {
@@ -42,19 +43,15 @@ pub(super) async fn rescue(
     if observed.status.is_some() {
         match snapshot(&connect(config, address)?, state).await {
             Ok(database) => return save(&name, database).map(Some),
-            Err(Error::Refused(Refusal::Damaged(cause))) if !is_incomplete(&cause) => {}
+            Err(Error::Refused(Refusal::Damaged(cause))) if !matches!(cause, Incomplete(_)) => {}
             Err(error) => interruption = Some(error),
         }
     }
     // A member that has restarted without quorum serves no snapshot.
     let client = connect(config, address)?;
     let (directory, file) = ETCD_DATABASE.rsplit_once('/').unwrap_or_default();
-    if !client
-        .directory(directory)
-        .await?
-        .iter()
-        .any(|name| name == file)
-    {
+    let files = client.directory(directory).await?;
+    if !files.iter().any(|name| name == file) {
         detail(format_args!("{name}: no database"));
         return Ok(None);
     }
@@ -72,19 +69,13 @@ pub(super) async fn rescue(
     if let Some(error) = interruption {
         return Err(error);
     }
-    let kept = keep(
-        &path,
-        &format!("damaged-{name}-{}.snap", Timestamp::now().as_second()),
-    )?;
+    let damaged = format!("damaged-{name}-{}.snap", Timestamp::now().as_second());
+    let kept = keep(&path, &damaged)?;
     detail(format_args!(
         "{name}: saved the damaged database as {}",
         kept.display()
     ));
     Ok(None)
-}
-
-fn is_incomplete(cause: &ichor_backup::snapshot::Error) -> bool {
-    matches!(cause, ichor_backup::snapshot::Error::Incomplete(_))
 }
 
 /// Saves the databases that are left when a restore resumes, because they may have accepted writes since.
@@ -127,11 +118,8 @@ pub(super) async fn rescue_again(
 
 /// A later run replaces a copy only if the data is unchanged. The hash differs every time.
 fn save(name: &str, database: Database) -> Result<Database> {
-    let revision = database.summary.revision;
-    let file = format!(
-        "{RESCUE}{name}-{revision}-{:x}.snap",
-        database.contents.bytes()
-    );
+    let (revision, bytes) = (database.summary.revision, database.contents.bytes());
+    let file = format!("{RESCUE}{name}-{revision}-{bytes:x}.snap");
     let database = database.keep_as(&file)?;
     detail(format_args!(
         "{name}: saved revision {revision} as {}",
@@ -149,20 +137,15 @@ pub(super) async fn fetch(args: &RestoreArgs, from: &str) -> Result<(Database, S
     let partial = args.state.join(PARTIAL);
     let Some(location) = from.strip_prefix("s3://") else {
         let file = File::open(from).map_err(Error::file(Path::new(from)))?;
-        return Ok((
-            Database::unpack(file, &identities, &partial)?,
-            from.to_owned(),
-        ));
+        let database = Database::unpack(file, &identities, &partial)?;
+        return Ok((database, from.to_owned()));
     };
     let (bucket, key) = location.split_once('/').unwrap_or((location, ""));
     let store = open_store(args, bucket)?;
     let key = if key.is_empty() || key.ends_with('/') {
         let all = catalog::snapshots(&store, key.trim_end_matches('/')).await?;
-        select(
-            without_misdated(&all, bucket, crate::runtime::time::now()),
-            bucket,
-        )
-        .ok_or_else(|| Error::EmptyPrefix(from.to_owned()))?
+        let dated = without_misdated(&all, bucket, crate::runtime::time::now());
+        select(dated, bucket).ok_or_else(|| Error::EmptyPrefix(from.to_owned()))?
     } else {
         key.to_owned()
     };
@@ -251,7 +234,7 @@ fn open_store(args: &RestoreArgs, bucket: &str) -> Result<Store> {
     })?)
 }
 
-pub(super) fn read(path: &Path) -> Result<String> {
+fn read(path: &Path) -> Result<String> {
     fs::read_to_string(path).map_err(Error::file(path))
 }
 

@@ -6,12 +6,14 @@ use ichor_talos::address::NodeAddress;
 use ichor_talos::model::{EtcdMember, Volume};
 use ichor_talos::recovery::Discovered;
 use ichor_talos::{CallError, MachineType, TalosConfig, maintenance};
+use itertools::Itertools as _;
 use serde_json::Value;
 use tokio::time::timeout;
 
 use super::error::{Error, Refusal, Result};
+use super::journal::Peer;
 use super::observe::{ETCD_DEADLINE, Observed, connect, observe};
-use super::output::detail;
+use crate::workstation::output::detail;
 
 /// A reachable control plane.
 #[derive(Default)]
@@ -33,28 +35,16 @@ pub(super) struct Machine {
 pub(super) struct Survey {
     /// Sorted by name, so that two administrators would bootstrap the same machine.
     pub machines: Vec<Machine>,
-    pub unreachable: Vec<(NodeAddress, Unavailable)>,
-}
-
-/// Why a machine cannot be inspected.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Unavailable {
-    #[error("in maintenance mode")]
-    Maintenance,
-    #[error(transparent)]
-    Failed(CallError),
+    pub unreachable: Vec<Peer>,
 }
 
 impl Survey {
     pub(super) async fn take(config: &TalosConfig, addresses: &[NodeAddress]) -> Result<Self> {
-        let mut survey = Self::default();
-        let results = join_all(
-            addresses
-                .iter()
-                .map(|address| Box::pin(inspect(config, address.to_string()))),
-        )
-        .await;
-        for (address, result) in addresses.iter().zip(results) {
+        let (mut survey, mut first_failure) = (Self::default(), None);
+        let each = addresses
+            .iter()
+            .map(|address| Box::pin(inspect(config, address.to_string())));
+        for (address, result) in addresses.iter().zip(join_all(each).await) {
             match result {
                 Ok(machine) => {
                     let state = match &machine.observed {
@@ -70,34 +60,29 @@ impl Survey {
                     // Maintenance mode has its own certificate, which the talosconfig does not trust.
                     let in_maintenance = matches!(error, CallError::Credentials(_))
                         && maintenance::probe(&address.to_string()).await.is_ok();
-                    let error = if in_maintenance {
-                        Unavailable::Maintenance
+                    let (state, failure) = if in_maintenance {
+                        ("in maintenance mode".to_owned(), Error::Unconfigured)
                     } else {
-                        Unavailable::Failed(error)
+                        (error.to_string(), Error::NoMachines(error.to_string()))
                     };
-                    detail(format_args!("{}: {error}", address.host));
-                    survey.unreachable.push((address.clone(), error));
+                    detail(format_args!("{}: {state}", address.host));
+                    first_failure.get_or_insert(failure);
+                    survey.unreachable.push(Peer {
+                        name: address.host.clone(),
+                        addresses: vec![address.host.clone()],
+                        in_maintenance,
+                    });
                 }
                 Err(error) => return Err(error),
             }
         }
-        if let ([], [(_, error), ..]) = (&survey.machines[..], &survey.unreachable[..]) {
-            return Err(match error {
-                Unavailable::Maintenance => Error::Unconfigured,
-                Unavailable::Failed(error) => Error::NoMachines(error.to_string()),
-            });
+        if let Some(failure) = first_failure.filter(|_| survey.machines.is_empty()) {
+            return Err(failure);
         }
         survey.machines.sort_by(|a, b| a.name.cmp(&b.name));
-        if let Some(pair) = survey
-            .machines
-            .windows(2)
-            .find(|pair| pair[0].name == pair[1].name)
-        {
-            return Err(Refusal::Unsuitable(
-                pair[0].name.clone(),
-                "two addresses in --nodes have this host name",
-            )
-            .into());
+        if let Some(name) = survey.machines.iter().map(|m| &m.name).duplicates().next() {
+            let problem = "two addresses in --nodes have this host name";
+            return Err(Refusal::Unsuitable(name.clone(), problem).into());
         }
         Ok(survey)
     }
@@ -135,15 +120,10 @@ async fn inspect(config: &TalosConfig, address: String) -> Result<Machine> {
             members,
         )
         .map_err(failed)?;
-    let parse = |text: &str| match documents(text) {
-        Ok(documents) => Ok(documents
-            .into_iter()
-            .map(|(_, document)| document)
-            .collect()),
-        Err(_) => Err(Refusal::Unsuitable(
-            name.clone(),
-            "its configuration cannot be parsed",
-        )),
+    let unparsable = || Refusal::Unsuitable(name.clone(), "its configuration cannot be parsed");
+    let parse = |text: &str| -> Result<Vec<Value>, Refusal> {
+        let parsed = documents(text).map_err(|_| unparsable())?;
+        Ok(parsed.into_iter().map(|(_, document)| document).collect())
     };
     let configurations = [parse(&running)?, parse(next.as_ref().unwrap_or(&running))?];
     Ok(Machine {

@@ -50,7 +50,7 @@ impl Execution<'_> {
         let mut last = None;
         loop {
             let (mut stages, mut seen, mut absent) = (Vec::new(), Vec::new(), None);
-            for (machine, result) in self.machines.iter().zip(inspector.all(self.machines).await) {
+            for (machine, result) in inspector.all(self.machines).await {
                 match result {
                     Ok(own) => {
                         let stage = own
@@ -71,6 +71,7 @@ impl Execution<'_> {
                     stages[index].0.describe()
                 )),
                 Ok(Step::Apply(index, stage)) => {
+                    let name = &self.machines[index].name;
                     if last.is_none_or(|(_, pass)| pass != stage) {
                         line(format_args!(
                             "Configuring each machine so that it {}:",
@@ -78,13 +79,10 @@ impl Execution<'_> {
                         ));
                     }
                     if last.replace((index, stage)) != last {
-                        detail(&self.machines[index].name);
+                        detail(name);
                         pace.advance();
                     }
-                    match self
-                        .apply(&self.machines[index].name, &seen[index], stage)
-                        .await
-                    {
+                    match self.apply(name, &seen[index], stage).await {
                         // Talos also refuses a call while the previous one is still running.
                         Err(error) if error.is_passing() || matches!(error, Error::Talos(_)) => {
                             pace.report(format!("Checking again: {error}"));
@@ -113,22 +111,14 @@ impl Execution<'_> {
         require_observing(self.cluster).await?;
         failpoint::hit("rotate-after-intent");
 
-        let result = seen
-            .client
-            .reconfigure(
-                permit,
-                &seen.configuration,
-                &changed,
-                ApplyMode::Now,
-                CALL_DEADLINE,
-            )
+        let (client, old) = (&seen.client, &seen.configuration);
+        let result = client
+            .reconfigure(permit, old, &changed, ApplyMode::Now, CALL_DEADLINE)
             .await;
         failpoint::hit("rotate-after-call");
         if let Some(theirs) = result.map_err(without_details)? {
-            let path = self.state.save(
-                &format!("overwritten-{name}-{}.yaml", Timestamp::now().as_second()),
-                &theirs,
-            )?;
+            let file = format!("overwritten-{name}-{}.yaml", Timestamp::now().as_second());
+            let path = self.state.save(&file, &theirs)?;
             note(format_args!(
                 "Warning: another client changed {name} at the same time, and that change was overwritten. Its configuration is in {}.",
                 path.display()

@@ -44,18 +44,11 @@ pub(super) fn save(state: &State<Entry>, Plan { keys, .. }: &Plan, cluster: &str
             state.save(file, &keys.talosconfig(&[(cluster, client)], trust))?;
         }
     }
-    state.save(
-        BOTH,
-        &keys.talosconfig(
-            &[("previous", &keys.previous_admin), ("new", &keys.new_admin)],
-            Trust::Both,
-        ),
-    )?;
-    state.save(AUTHORITY, &ichor_yaml_edit::manifest(&json!(keys.new)))?;
-    state.save(
-        PREVIOUS_AUTHORITY,
-        &ichor_yaml_edit::manifest(&json!(keys.previous)),
-    )?;
+    let both = [("previous", &keys.previous_admin), ("new", &keys.new_admin)];
+    state.save(BOTH, &keys.talosconfig(&both, Trust::Both))?;
+    for (file, authority) in [(AUTHORITY, &keys.new), (PREVIOUS_AUTHORITY, &keys.previous)] {
+        state.save(file, &ichor_yaml_edit::manifest(&json!(authority)))?;
+    }
     Ok(())
 }
 
@@ -153,10 +146,8 @@ fn install(
     line(format_args!(
         "{update} If Git or a secret store provides the Secret, update it there. Otherwise:"
     ));
-    let (secret, flags) = (
-        &talos.credentials_secret_ref.name,
-        cluster.flags.to_string(),
-    );
+    let secret = &talos.credentials_secret_ref.name;
+    let flags = cluster.flags.to_string();
     for command in store_talosconfig(&cluster.namespace, secret, &path(agent), &flags) {
         line(format_args!("  {command}"));
     }

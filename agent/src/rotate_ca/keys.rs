@@ -91,10 +91,8 @@ impl Keys {
         let issuer = CertifiedIssuer::self_signed(authority, key()?)?;
         let issue = |roles, years| -> Result<Pair, rcgen::Error> {
             let key = key()?;
-            Ok(Pair::labeled(
-                &parameters(roles, years).signed_by(&key, &issuer)?.pem(),
-                &key,
-            ))
+            let certificate = parameters(roles, years).signed_by(&key, &issuer)?;
+            Ok(Pair::labeled(&certificate.pem(), &key))
         };
         Ok(Self {
             previous,
@@ -145,12 +143,9 @@ impl Keys {
 
     /// Whether the previous certificate outlasts a run.
     pub(super) fn previous_is_valid(&self) -> bool {
+        let end = Timestamp::now() + Duration::from_hours(1);
         self.credentials(&self.previous_admin, Trust::Previous)
-            .is_ok_and(|config| {
-                config
-                    .check(Timestamp::now() + Duration::from_hours(1))
-                    .is_ok()
-            })
+            .is_ok_and(|config| config.check(end).is_ok())
     }
 
     /// The previous certificate can expire during a rotation, so only the machines check its date.
@@ -159,10 +154,8 @@ impl Keys {
         client: &Pair,
         trust: Trust,
     ) -> Result<TalosConfig, ConfigError> {
-        TalosConfig::parse(
-            &self.talosconfig(&[("rotation", client)], trust),
-            Timestamp::UNIX_EPOCH,
-        )
+        let text = self.talosconfig(&[("rotation", client)], trust);
+        TalosConfig::parse(&text, Timestamp::UNIX_EPOCH)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Lists the machines of a rotation, and inspects each one over new connections.
 
 use futures::{StreamExt as _, stream};
+use ichor_api::TalosMachine;
 use ichor_k8s::reader::DirectReader;
 use ichor_rules::membership::may_be_member;
 use ichor_talos::{CallError, TalosClient, TalosConfig};
@@ -38,24 +39,16 @@ pub(super) async fn list(cluster: &Cluster) -> Result<Vec<Machine>> {
         .await
         .map_err(Error::kubernetes)?;
     let mut machines = cluster.machines().await?;
-    machines.retain(|m| {
-        may_be_member(m)
-            || m.identity()
-                .node_name
-                .is_some_and(|name| nodes.contains(&name))
-    });
-    if let Some(node) = nodes.into_iter().find(|node| {
-        machines
-            .iter()
-            .all(|m| m.identity().node_name.as_ref() != Some(node))
-    }) {
+    let node_of = |m: &TalosMachine| m.identity().node_name;
+    machines.retain(|m| may_be_member(m) || node_of(m).is_some_and(|name| nodes.contains(&name)));
+    let declared: Vec<_> = machines.iter().filter_map(node_of).collect();
+    if let Some(node) = nodes.into_iter().find(|node| !declared.contains(node)) {
         return Err(Refusal::UndeclaredNode(node).into());
     }
     machines.sort_by_key(|m| (!m.is_control_plane(), m.name_any()));
-    machines
-        .first()
-        .filter(|m| m.is_control_plane())
-        .ok_or(Refusal::NoControlPlane)?;
+    if !machines.iter().any(TalosMachine::is_control_plane) {
+        return Err(Refusal::NoControlPlane.into());
+    }
     Ok(machines
         .into_iter()
         .map(|m| Machine {
@@ -107,12 +100,13 @@ impl<'k> Inspector<'k> {
         })
     }
 
-    pub(super) async fn all(&self, machines: &[Machine]) -> Vec<Result<Seen, Unavailable>> {
-        stream::iter(machines)
-            .map(|machine| self.one(machine))
-            .buffered(CONCURRENCY)
-            .collect()
-            .await
+    pub(super) async fn all<'m>(
+        &self,
+        machines: &'m [Machine],
+    ) -> Vec<(&'m Machine, Result<Seen, Unavailable>)> {
+        let inspections = stream::iter(machines).map(|machine| self.one(machine));
+        let results: Vec<_> = inspections.buffered(CONCURRENCY).collect().await;
+        machines.iter().zip(results).collect()
     }
 
     pub(super) async fn one(&self, machine: &Machine) -> Result<Seen, Unavailable> {
@@ -121,10 +115,8 @@ impl<'k> Inspector<'k> {
             client.version().await.map(|_| client)
         };
         let (previous, new) = tokio::join!(reach(&self.previous), reach(&self.new));
-        let (accepts_new, rejects_previous) = (
-            new.is_ok(),
-            matches!(previous, Err(CallError::Credentials(_))),
-        );
+        let accepts_new = new.is_ok();
+        let rejects_previous = matches!(previous, Err(CallError::Credentials(_)));
         let client = new.or(previous)?;
         let (configuration, persistent) = client.configurations().await?;
         let is_settled = match persistent {

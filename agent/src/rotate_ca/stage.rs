@@ -129,15 +129,9 @@ pub(super) fn decide(machines: &[(Stage, bool)], goal: Stage) -> Step {
             Step::Wait(index)
         }
         (_, Some(index)) => {
-            let from = machines[index].0;
-            Step::Apply(
-                index,
-                Stage::ALL[if from < goal {
-                    from as usize + 1
-                } else {
-                    from as usize - 1
-                }],
-            )
+            let (from, to) = (machines[index].0 as usize, goal as usize);
+            let next = if from < to { from + 1 } else { from - 1 };
+            Step::Apply(index, Stage::ALL[next])
         }
         _ => Step::Done,
     }

@@ -37,23 +37,17 @@ pub struct Cluster {
 
 /// `NAMESPACE/NAME`.
 pub fn full_name(cluster: &TalosCluster) -> String {
-    format!(
-        "{}/{}",
-        cluster.namespace().unwrap_or_default(),
-        cluster.name_any()
-    )
+    let namespace = cluster.namespace().unwrap_or_default();
+    format!("{namespace}/{}", cluster.name_any())
 }
 
 /// The flags that select this cluster, even in a later shell with another current context.
 fn selection(args: &CommonArgs, file: &Kubeconfig) -> Command {
-    let variable = std::env::var_os("KUBECONFIG").map(PathBuf::from);
-    let mut flags = Command::new("");
     // The variable can also list several files, which the flag cannot.
-    if let Some(path) = args
-        .kubeconfig
-        .clone()
-        .or(variable.filter(|path| path.is_file()))
-    {
+    let variable = std::env::var_os("KUBECONFIG").map(PathBuf::from);
+    let variable = variable.filter(|path| path.is_file());
+    let mut flags = Command::new("");
+    if let Some(path) = args.kubeconfig.clone().or(variable) {
         flags = flags.flag("--kubeconfig", path.display());
     }
     if let Some(context) = args.context.as_ref().or(file.current_context.as_ref()) {
@@ -131,12 +125,8 @@ impl Cluster {
         timeout: Duration,
     ) -> Result<DisruptiveLock> {
         let manager = LockManager::new(instance, Arc::new(BootClock), Durations::default());
-        let lease = KubeLease::new(
-            self.client.clone(),
-            &self.namespace,
-            &names::lease_name(&self.name),
-            &self.name,
-        );
+        let name = names::lease_name(&self.name);
+        let lease = KubeLease::new(self.client.clone(), &self.namespace, &name, &self.name);
         let operation = Operation {
             kind: "TalosCluster".to_owned(),
             name: self.name.clone(),
@@ -184,10 +174,8 @@ impl View for Cluster {
             .await
             .map_err(|error| ViewError(error.to_string()))?;
         let intents = machines.iter().filter_map(|machine| {
-            let intent = machine
-                .intent()
-                .filter(|intent| blocks_others(machine, intent))?;
-            Some(unsettled(machine, intent))
+            let intent = machine.intent()?;
+            blocks_others(machine, intent).then(|| unsettled(machine, intent))
         });
         Ok(intents.collect())
     }

@@ -93,17 +93,13 @@ impl From<Occupied> for Error {
     }
 }
 
+/// The error's own text refers to the agent's Secret.
 impl From<ConfigError> for Error {
     fn from(error: ConfigError) -> Self {
-        Self::Talosconfig(describe(error))
-    }
-}
-
-/// Follows "the talosconfig". The error's own text refers to the agent's Secret.
-pub fn describe(error: ConfigError) -> String {
-    match error {
-        ConfigError::Missing => "is empty".to_owned(),
-        ConfigError::Malformed(cause) => format!("is malformed: {cause}"),
-        ConfigError::Expired(time) => format!("expired at {time}"),
+        Self::Talosconfig(match error {
+            ConfigError::Missing => "is empty".to_owned(),
+            ConfigError::Malformed(cause) => format!("is malformed: {cause}"),
+            ConfigError::Expired(time) => format!("expired at {time}"),
+        })
     }
 }

@@ -9,7 +9,7 @@ const POLL: Duration = Duration::from_millis(500);
 /// The last status before a timeout.
 #[derive(Debug, thiserror::Error)]
 #[error("timed out. {0}")]
-pub struct Stalled(pub String);
+pub struct Stalled(String);
 
 /// Reports what a loop waits for, and ends a loop that makes no progress.
 pub struct Pace {

@@ -52,6 +52,13 @@ pub fn create(directory: &Path, command: &str) -> io::Result<()> {
     fs::write(directory.join(".gitignore"), ignore_file(command))
 }
 
+/// Creates or empties a file that only the user may read.
+pub fn create_private(path: &Path) -> io::Result<File> {
+    let mut options = File::options();
+    options.read(true).write(true).create(true).truncate(true);
+    options.mode(0o600).open(path)
+}
+
 /// A locked state directory whose journal has entries of the type `E`.
 pub struct State<E> {
     directory: PathBuf,
@@ -86,12 +93,7 @@ impl<E: Serialize + DeserializeOwned> State<E> {
     pub fn save(&self, name: &str, text: &str) -> Result<PathBuf> {
         let (path, partial) = (self.directory.join(name), self.directory.join("partial"));
         let write = || {
-            let mut file = File::options()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(&partial)?;
+            let mut file = create_private(&partial)?;
             file.write_all(text.as_bytes())?;
             file.sync_all()?;
             fs::rename(&partial, &path)
