@@ -4,7 +4,6 @@
 mod backup;
 mod history;
 mod kubernetes;
-mod patches;
 pub mod planner;
 mod prefetch;
 mod preflight;
@@ -30,10 +29,7 @@ pub(crate) fn marked(
 ) -> TalosOperation {
     predecessors.sort();
     let digest = Sha256::digest(format!("{:?} {mark} {predecessors:?}", cluster.uid()));
-    let name = format!(
-        "{prefix}-{:02x}{:02x}{:02x}",
-        digest[0], digest[1], digest[2]
-    );
+    let name = format!("{prefix}-{digest:.6x}");
     let mut operation = TalosOperation::new(&name, TalosOperationSpec::default());
     operation.spec.cluster_ref.name = cluster.name_any();
     operation.metadata.namespace = cluster.namespace();

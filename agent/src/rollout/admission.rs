@@ -1,6 +1,5 @@
 //! Reads what the gates need, asks `ichor_rollout` whether a machine may start, and words its waits.
 
-use ichor_api::conditions::BlockedReason;
 use ichor_api::obstacle::Obstacle;
 use ichor_api::reason::Reason;
 use ichor_api::recovery::Recovery;
@@ -237,7 +236,7 @@ fn missed_windows(operation: &TalosOperation, closed: Obstacle) -> Obstacle {
     let mut entries = operation.entries().iter();
     match entries.find(|m| !m.phase.is_over() && m.missed_windows >= Some(2)) {
         Some(machine) if closed.reason == Reason::WindowClosed => Obstacle::new(
-            BlockedReason::DrainFailed,
+            Reason::DrainFailed,
             format!(
                 "the drain of {} was blocked when the last maintenance windows closed; {}",
                 machine.name, closed.message
@@ -257,8 +256,7 @@ pub fn next_to_boot<'o, 'm>(
         || operation.phase().is_over()
         || operation.is_being_deleted()
         || requests::pause(operation, Some(cluster), time::now()).is_some()
-        || (requests::heeds(Gate::Window, operation, cluster, time::now())
-            && gates::schedule(cluster, time::now()).is_err());
+        || gates::check_schedule(operation, cluster).is_err();
     let mut entries = operation.entries().iter();
     let next = entries.find(|m| !m.phase.is_over() && !progress::is_active(m))?;
     let installation = machine(&next.name)?.pending_installation()?;

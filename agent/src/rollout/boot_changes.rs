@@ -9,7 +9,6 @@ use ichor_api::operation::{
     TalosOperationSpec,
 };
 use ichor_api::restore::HeldWorkKind;
-use ichor_api::target::MachineTarget;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_fleet::queue::reported_reason;
 use ichor_fleet::requests::{
@@ -17,6 +16,7 @@ use ichor_fleet::requests::{
 };
 use ichor_machine_config::boot::{self, Hold, Reboots};
 use ichor_machine_config::on_record;
+use ichor_rollout::stored::name_of;
 use ichor_rollout::{Change, Kind};
 use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
@@ -24,7 +24,6 @@ use sha2::{Digest as _, Sha256};
 
 use super::supersede::{self, awaits_undo, is_unreachable};
 use super::{cancel, targets};
-use crate::engine::rollout::Staging;
 use crate::engine::rollout::{BootOutcome, Subject};
 use crate::error::PassError;
 use crate::procedures::configure::{lacks, reverted, titles};
@@ -37,8 +36,6 @@ use crate::status::write;
 
 /// The name prefix of reboots that revert a change.
 const REVERT: &str = "revert-";
-/// The most machines that one TalosOperation can name.
-const MACHINE_LIMIT: usize = 256;
 
 /// Whether `machine` has boot-time changes while a reboot waits for some to be staged.
 pub fn awaits_staging(ctx: &Context, machine: &TalosMachine) -> bool {
@@ -53,31 +50,7 @@ pub fn awaits_staging(ctx: &Context, machine: &TalosMachine) -> bool {
 /// What the reboot of a machine waits for so that the boot applies its pending changes. The caller
 /// must not hold the lock meanwhile. The wait is bounded, because the reboot may be the very thing
 /// that unblocks the configuration, unless the machine would boot with a value that has failed.
-pub(crate) fn before_reboot(
-    ctx: &Context,
-    timer: &mut Timers<()>,
-    subject: Subject<'_>,
-    machines: &[TalosMachine],
-    boot: Option<&str>,
-) -> Staging {
-    let is_staged = |m: &TalosMachine| {
-        m.awaiting_boot().is_some() || on_record(m).iter().any(|entry| entry.boot_id.is_some())
-    };
-    match await_staging(ctx, timer, subject, machines, boot) {
-        Some(message) => Staging::Awaited(message),
-        None if applies_configuration(subject.operation)
-            && !subject.machine.is_some_and(is_staged) =>
-        {
-            Staging::Impossible(format!(
-                "{} was skipped, because its configuration changes cannot be staged now",
-                subject.name
-            ))
-        }
-        None => Staging::Settled,
-    }
-}
-
-fn await_staging(
+pub(super) fn await_staging(
     ctx: &Context,
     timer: &mut Timers<()>,
     subject: Subject<'_>,
@@ -123,13 +96,10 @@ fn await_staging(
             .into_iter()
             .find_map(|other| {
                 let (other, _) = awaited(&reboots, other, &all)?;
-                Some((
-                    other,
-                    format!(
-                        "staging the configuration of {}, which reboots at the same time",
-                        other.name_any()
-                    ),
-                ))
+                let name = other.name_any();
+                let message =
+                    format!("staging the configuration of {name}, which reboots at the same time");
+                Some((other, message))
             });
     }
     // Nothing can be staged while another operation, or another machine of this one, holds the lock.
@@ -137,11 +107,8 @@ fn await_staging(
     let is_locked_out = holder.is_some_and(|holder| Some(holder.uid) != operation.uid())
         || (!in_flight.is_empty() && !in_flight.contains(&machine.name_any()));
     // Automatic downtime without the change would repeat forever, so that wait has no limit.
-    let waited = timer.note(
-        &(),
-        pending.is_some() && !is_locked_out && !has_downtime,
-        ctx.clock.now(),
-    );
+    let is_bounded = pending.is_some() && !is_locked_out && !has_downtime;
+    let waited = timer.note(&(), is_bounded, ctx.clock.now());
     let (awaited, message) =
         pending.filter(|_| waited.unwrap_or_default() < ctx.settings.configuration_boot)?;
     ctx.wake(awaited);
@@ -156,22 +123,15 @@ fn companions<'m>(
 ) -> Vec<&'m TalosMachine> {
     let workers = all.iter().filter(|m| !m.is_control_plane()).count();
     let limit = subject.cluster.map_or(1, |c| c.max_unavailable(workers));
-    let next = reboots
-        .queue
-        .iter()
-        .skip_while(|name| *name != subject.name)
-        .take(limit);
-    next.filter_map(|name| {
-        all.iter()
-            .copied()
-            .find(|m| m.metadata.name.as_ref() == Some(name))
-    })
-    .take_while(|m| !m.is_control_plane())
-    .filter(|m| {
-        let mut groups = m.pending_boot_changes().chunk_by(|a, b| a.map == b.map);
-        groups.all(|group| boot::hold(group, m, all, reboots).is_none())
-    })
-    .collect()
+    let queue = reboots.queue.iter();
+    let next = queue.skip_while(|name| *name != subject.name).take(limit);
+    next.filter_map(|name| all.iter().copied().find(|m| name_of(m) == name))
+        .take_while(|m| !m.is_control_plane())
+        .filter(|m| {
+            let mut groups = m.pending_boot_changes().chunk_by(|a, b| a.map == b.map);
+            groups.all(|group| boot::hold(group, m, all, reboots).is_none())
+        })
+        .collect()
 }
 
 fn awaited<'m>(
@@ -182,14 +142,10 @@ fn awaited<'m>(
     if !boot::is_ready(machine) || boot::is_reverting(machine) {
         return None;
     }
-    if on_record(machine)
-        .iter()
-        .any(|own| own.is_open() && own.boot_id.is_some())
-    {
-        return Some((
-            machine,
-            "checking that Talos has saved the new configuration before the reboot".to_owned(),
-        ));
+    let is_unsaved = |entry: &ConfigurationEntry| entry.is_open() && entry.boot_id.is_some();
+    if on_record(machine).iter().any(is_unsaved) {
+        let message = "checking that Talos has saved the new configuration before the reboot";
+        return Some((machine, message.to_owned()));
     }
     let mut groups = machine
         .pending_boot_changes()
@@ -335,18 +291,11 @@ pub async fn reboot_pending(
     }
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let blocks = |o: &TalosOperation| {
-        let finished = o
-            .status
-            .as_ref()
-            .and_then(|status| status.finished_at.as_ref());
+        let finished = o.status.as_ref().and_then(|s| s.finished_at.as_ref());
         // `machines` may have been read before the operation finished.
         let is_recent = finished.is_some_and(|at| elapsed(at) < ctx.settings.observe_worker * 2);
-        let node = o.spec.node.as_ref();
-        let overlaps = node.is_some_and(|node| {
-            waiting
-                .iter()
-                .any(|m| m.name_any() == node.machine_ref.name)
-        });
+        let single = o.spec.node.as_ref().map(|node| &node.machine_ref.name);
+        let overlaps = single.is_some_and(|single| waiting.iter().any(|m| name_of(m) == single));
         (o.spec.reboot.is_some() || overlaps)
             && (!o.phase().is_over()
                 || is_recent
@@ -364,16 +313,7 @@ pub async fn reboot_pending(
     if latest.is_none_or(|latest| ichor_diagnosis::objects::hold(&latest).is_some()) {
         return Ok(());
     }
-    let target = MachineTarget {
-        machines: Some(
-            waiting
-                .iter()
-                .take(MACHINE_LIMIT)
-                .map(|m| m.name_any())
-                .collect(),
-        ),
-        ..MachineTarget::default()
-    };
+    let target = ichor_upgrade::named(waiting.iter().map(|m| m.name_any()));
     let mut operation = generated(AUTOMATIC, &name);
     operation.spec.reboot = Some(RebootOperation { target, mode: None });
     operation

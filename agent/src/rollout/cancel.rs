@@ -16,8 +16,7 @@ use super::progress;
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::time::hold_token;
-use crate::status::events;
-use crate::status::write;
+use crate::status::{events, write};
 
 /// The length of `status.canceledRollouts`.
 const KEPT: usize = 5;
@@ -39,7 +38,7 @@ pub async fn record(
     else {
         return Ok(None);
     };
-    let done = progress::names(operation.entries(), |m| m.phase == Complete && !m.skipped);
+    let done = progress::names(operation.entries(), progress::is_done);
     let verb = if operation.spec.reboot.is_some() {
         "Rebooted"
     } else {

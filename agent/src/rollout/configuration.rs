@@ -34,15 +34,11 @@ use crate::status::write;
 enum Due {
     No,
     Now,
-    /// The machine is queued, and the message names what it waits for.
-    Later(String),
+    /// The machine is queued, refused or unreadable, and only reports that.
+    Report(ConfigurationReason, String),
     /// The machine is next, and the message names the holder of the cluster lock.
     Locked(String),
-    /// A newer release wrote the record.
-    NewerRecord,
-    /// In `Observe` mode, the agent cannot read the configuration, for this cause.
-    Unknown(&'static str),
-    /// The same, but no patch concerns the machine.
+    /// In `Observe` mode, the agent cannot read the configuration, but no patch concerns the machine.
     Unpatched,
 }
 
@@ -121,23 +117,8 @@ pub async fn run(
             )
             .await;
         }
-        Due::Later(why) | Due::Locked(why) => {
-            report(ctx, machine, ConfigurationReason::Waiting, &why).await?;
-        }
-        Due::NewerRecord => {
-            report(
-                ctx,
-                machine,
-                ConfigurationReason::Refused,
-                &PlanError::NewerRecord.to_string(),
-            )
-            .await?;
-        }
-        Due::Unknown(cause) => {
-            let message =
-                format!("whether the machine has its patches is unknown, because {cause}");
-            report(ctx, machine, ConfigurationReason::ObserveMode, &message).await?;
-        }
+        Due::Locked(why) => report(ctx, machine, ConfigurationReason::Waiting, &why).await?,
+        Due::Report(reason, why) => report(ctx, machine, reason, &why).await?,
         Due::Unpatched => {
             write(&ctx.client, machine, |status| {
                 status
@@ -160,7 +141,8 @@ fn is_due(ctx: &Context, matches: &Table<LastMatch>, machine: &TalosMachine) -> 
     let recorded = on_record(machine);
     // An open request is still settled, so that the lock can be released.
     if is_newer(recorded) && machine.intent().is_none() {
-        return Due::NewerRecord;
+        let message = PlanError::NewerRecord.to_string();
+        return Due::Report(ConfigurationReason::Refused, message);
     }
     let namespace = machine.metadata.namespace.as_deref().unwrap_or_default();
     let observed = ctx
@@ -172,7 +154,9 @@ fn is_due(ctx: &Context, matches: &Table<LastMatch>, machine: &TalosMachine) -> 
         } else if recorded.is_empty() && wanted(&patches, machine).is_empty() {
             Due::Unpatched
         } else {
-            Due::Unknown(cause)
+            let message =
+                format!("whether the machine has its patches is unknown, because {cause}");
+            Due::Report(ConfigurationReason::ObserveMode, message)
         };
     }
     // A boot has to be noticed even while its reboot holds the lock.
@@ -200,11 +184,11 @@ fn is_due(ctx: &Context, matches: &Table<LastMatch>, machine: &TalosMachine) -> 
         };
     }
     if !changes.is_empty() {
-        return match (
-            ahead(machine, &changes, &patches, &others),
-            ctx.locks.live(&lock_of(machine)),
-        ) {
-            (Some(first), _) => Due::Later(behind(first).to_string()),
+        let first = ahead(machine, &changes, &patches, &others);
+        return match (first, ctx.locks.live(&lock_of(machine))) {
+            (Some(first), _) => {
+                Due::Report(ConfigurationReason::Waiting, behind(first).to_string())
+            }
             (None, Some(holder)) => Due::Locked(format!(
                 "waiting for the cluster lock, which {} {} holds ({})",
                 holder.kind, holder.name, holder.purpose

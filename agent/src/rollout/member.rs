@@ -5,21 +5,21 @@ use std::sync::atomic::Ordering;
 use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase::Running;
-use ichor_api::operation::{NodeAction, NodeOperation, TalosOperationStatus};
+use ichor_api::operation::{NodeAction, NodeOperation, OperationPhase, TalosOperationStatus};
 use ichor_api::{TalosMachine, TalosOperation};
 use ichor_fleet::requests::is_sending;
 use ichor_fleet::{Request, requests, storage};
+use ichor_machine_config::on_record;
 use ichor_rollout::{Fleet, Gate, Health, Hold, Machine, Purpose, Wait};
 
 use super::admission::{Admission, priority, read_storage};
-use super::progress;
 use super::state::OperationState;
-use super::survey::Reads;
-use super::survey::unreadable;
-use super::{boot_changes, gates, ledger, paused_drain, skips};
+use super::survey::{Reads, unreadable};
+use super::{boot_changes, gates, ledger, paused_drain, progress, skips};
 use crate::engine::pull::Pull;
-use crate::engine::rollout::Staging;
-use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Progress, Rollout, Subject};
+use crate::engine::rollout::{
+    BootOutcome, Checkpoint, Orders, Progress, Rollout, Staging, Subject,
+};
 use crate::engine::state::Slot;
 use crate::error::PassError;
 use crate::probe::health;
@@ -28,7 +28,6 @@ use crate::runtime::context::Context;
 use crate::runtime::time;
 use crate::runtime::timers::Timers;
 use crate::status::write;
-use ichor_api::operation::OperationPhase;
 use ichor_api::reason::Reason;
 
 /// After this time, the checks before the cordon are out of date.
@@ -41,12 +40,7 @@ impl Rollout for OperationState {
     }
 
     fn orders(&self, subject: Subject<'_>) -> Option<Orders> {
-        let Subject {
-            operation,
-            name,
-            cluster,
-            ..
-        } = subject;
+        let (operation, name, cluster) = (subject.operation, subject.name, subject.cluster);
         if operation.phase().is_over() {
             return None;
         }
@@ -100,7 +94,21 @@ impl Rollout for OperationState {
         all: &[TalosMachine],
         boot: Option<&str>,
     ) -> Staging {
-        boot_changes::before_reboot(ctx, timer, subject, all, boot)
+        let is_staged = |m: &TalosMachine| {
+            m.awaiting_boot().is_some() || on_record(m).iter().any(|entry| entry.boot_id.is_some())
+        };
+        match boot_changes::await_staging(ctx, timer, subject, all, boot) {
+            Some(message) => Staging::Awaited(message),
+            None if requests::applies_configuration(subject.operation)
+                && !subject.machine.is_some_and(is_staged) =>
+            {
+                Staging::Impossible(format!(
+                    "{} was skipped, because its configuration changes cannot be staged now",
+                    subject.name
+                ))
+            }
+            None => Staging::Settled,
+        }
     }
 
     fn after_reboot(&self, machine: &TalosMachine, ended_boot: &str) -> BootOutcome {
@@ -112,9 +120,7 @@ impl Rollout for OperationState {
         ctx: &Context,
         subject: Subject<'_>,
     ) -> Result<Result<(), Obstacle>, PassError> {
-        let Subject {
-            operation, name, ..
-        } = subject;
+        let (operation, name) = (subject.operation, subject.name);
         let (cluster, at) = subject
             .cluster
             .zip(position(subject))
@@ -188,10 +194,8 @@ impl Rollout for OperationState {
         let Some((cluster, machine)) = found.filter(|_| storage::is_awaited_by(operation)) else {
             return Ok(());
         };
-        let (stores, machine) = (
-            read_storage(managed).await,
-            Machine::of(machine, Some(true), []),
-        );
+        let stores = read_storage(managed).await;
+        let machine = Machine::of(machine, Some(true), []);
         let failing = Box::pin(health::failures(managed, cluster));
         let wait = storage::for_single(stores, cluster, operation, &machine, failing).await;
         wait.map_or(Ok(()), |wait| Err(Obstacle::from(&wait)))
@@ -232,12 +236,9 @@ impl Rollout for OperationState {
                 .before_machine(ctx, operation, cluster, subject.name, Reads::Direct)
                 .await;
         }
-        target.has_given_up_drain.fetch_or(
-            verdict
-                .as_ref()
-                .is_err_and(|gate| gate.reason == Reason::HealthCheckFailed),
-            Ordering::Relaxed,
-        );
+        if matches!(&verdict, Err(gate) if gate.reason == Reason::HealthCheckFailed) {
+            target.has_given_up_drain.store(true, Ordering::Relaxed);
+        }
         verdict
     }
 
@@ -325,11 +326,8 @@ fn image_message(step: KubernetesStep, machine: Option<&TalosMachine>) -> &'stat
 }
 
 fn position(subject: Subject<'_>) -> Option<usize> {
-    subject
-        .operation
-        .entries()
-        .iter()
-        .position(|m| m.name == subject.name)
+    let mut entries = subject.operation.entries().iter();
+    entries.position(|m| m.name == subject.name)
 }
 
 fn is_unchanged(subject: Subject<'_>, latest: &TalosOperation) -> bool {
@@ -337,43 +335,31 @@ fn is_unchanged(subject: Subject<'_>, latest: &TalosOperation) -> bool {
 }
 
 fn apply(status: &mut TalosOperationStatus, subject: Subject<'_>, new: Progress<'_>) {
-    let closed = subject
-        .cluster
-        .and_then(|cluster| gates::schedule(cluster, time::now()).err());
-    if subject
-        .cluster
-        .is_some_and(|c| requests::heeds(Gate::Window, subject.operation, c, time::now()))
-        && closed
-            .as_ref()
-            .is_some_and(|closed| closed.reason == Reason::WindowClosed)
-        && let Some(entry) = status.machines.iter_mut().find(|m| m.name == subject.name)
-        && entry.blocking_pod.is_some()
-        && entry.phase == Running
-        && new.phase == OperationPhase::Pending
-    {
-        *entry.missed_windows.get_or_insert(0) += 1;
-    }
+    let (operation, cluster) = (subject.operation, subject.cluster);
+    let closed = cluster.and_then(|cluster| gates::schedule(cluster, time::now()).err());
     if let Some(entry) = status.machines.iter_mut().find(|m| m.name == subject.name) {
+        if cluster.is_some_and(|c| requests::heeds(Gate::Window, operation, c, time::now()))
+            && matches!(&closed, Some(closed) if closed.reason == Reason::WindowClosed)
+            && entry.blocking_pod.is_some()
+            && entry.phase == Running
+            && new.phase == OperationPhase::Pending
+        {
+            *entry.missed_windows.get_or_insert(0) += 1;
+        }
         let gives_up = new.phase == OperationPhase::Paused
             && new.reason == Reason::DrainFailed
             && (subject.has_drain_limit()
                 || new.blocking_pod.is_some_and(paused_drain::is_forecast));
-        let drained = subject.cluster.zip(subject.machine).filter(|_| gives_up);
+        let drained = cluster.zip(subject.machine).filter(|_| gives_up);
         entry.paused_drain = drained.map(|(c, m)| paused_drain::digest(c, m));
     }
-    progress::record(status, subject.operation, new);
-    if status.superseded
-        || subject
-            .cluster
-            .is_some_and(|c| subject.operation.is_superseded(c))
-    {
+    progress::record(status, operation, new);
+    if status.superseded || cluster.is_some_and(|c| operation.is_superseded(c)) {
         // The machines that the operation leaves to its successor are not done.
-        let done = progress::names(&status.machines, |m| {
-            m.phase == OperationPhase::Complete && !m.skipped
-        });
+        let done = progress::names(&status.machines, progress::is_done);
         status.progress = Some(format!("{}/{}", done.len(), status.machines.len()));
     }
-    if !requests::obeys_schedule(subject.operation)
+    if !requests::obeys_schedule(operation)
         && let Some(closed) = closed
     {
         let ignored = match closed.reason {

@@ -7,10 +7,10 @@ use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_fleet::requests;
 use ichor_machine_config::boot::is_reverting;
+use ichor_rollout::stored::name_of;
 use ichor_rules::mode;
 
-use super::admission::lock_operation;
-use super::admission::next_to_boot;
+use super::admission::{lock_operation, next_to_boot};
 use super::state::OperationState;
 use super::survey::Survey;
 use super::{gates, paused_drain, progress, runner, targets};
@@ -72,11 +72,8 @@ pub async fn run(
     if outcome.requeue().is_some() {
         return Ok(outcome);
     }
-    match ctx
-        .reader
-        .get::<TalosOperation>(&holder.namespace, &holder.name)
-        .await?
-    {
+    let latest: Option<TalosOperation> = ctx.reader.get(&holder.namespace, &holder.name).await?;
+    match latest {
         Some(ended) if ended.phase().is_over() => end(ctx, state, &ended).await,
         _ => Ok(Outcome::Gone),
     }
@@ -103,18 +100,13 @@ pub async fn refusal(
     let machines = ctx.reader.machines_of(namespace, name).await?;
     let (own, node) = (holder.to_string(), operation.spec.node.as_ref());
     let is_in_flight = |machine: &TalosMachine| {
-        let is_target =
-            node.is_some_and(|node| machine.metadata.name.as_ref() == Some(&node.machine_ref.name));
+        let is_target = node.is_some_and(|node| name_of(machine) == node.machine_ref.name);
         machine
             .intent()
             .is_some_and(|intent| intent.operation == own)
             || (is_target && is_reverting(machine))
     };
-    let find = |name: &str| {
-        machines
-            .iter()
-            .find(|m| m.metadata.name.as_deref() == Some(name))
-    };
+    let find = |name: &str| machines.iter().find(|m| name_of(m) == name);
     let cluster = cluster.filter(|cluster| {
         cluster.is_observed()
             && !machines.iter().any(is_in_flight)

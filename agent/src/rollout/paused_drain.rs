@@ -109,10 +109,8 @@ fn correct(
 }
 
 fn is_in_later_window(operation: &TalosOperation, cluster: &TalosCluster) -> bool {
-    let paused = operation
-        .status
-        .as_ref()
-        .and_then(|s| find_condition(&s.conditions, PROGRESSING));
+    let status = operation.status.as_ref();
+    let paused = status.and_then(|s| find_condition(&s.conditions, PROGRESSING));
     let windows = cluster.rollout().windows.iter();
     let longest = windows
         .filter_map(|w| w.duration.parse::<SignedDuration>().ok())

@@ -12,11 +12,11 @@ use ichor_api::{ConditionStatus, TalosOperation};
 use ichor_fleet::requests;
 use ichor_rules::deletion::list;
 use ichor_text::{count, printable};
+use itertools::Itertools as _;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::engine::rollout::Progress;
-use crate::runtime::time;
-use crate::runtime::time::{deadline, elapsed, minutes};
+use crate::runtime::time::{self, elapsed, minutes, stamp};
 use crate::status::Conditions;
 use ichor_api::reason::Reason;
 
@@ -30,6 +30,11 @@ pub fn pending(name: String) -> OperationMachine {
 /// Whether the machine is in flight, or has not recovered from its call.
 pub fn is_active(entry: &OperationMachine) -> bool {
     entry.phase == Running || (entry.boot_id.is_some() && !entry.phase.is_over())
+}
+
+/// Whether the machine has finished without being skipped.
+pub fn is_done(entry: &OperationMachine) -> bool {
+    entry.phase == Complete && !entry.skipped
 }
 
 /// Whether the machine has paused an automatic Kubernetes upgrade because it was not ready.
@@ -152,13 +157,8 @@ pub fn record(status: &mut TalosOperationStatus, operation: &TalosOperation, new
         status.finished_at = phase.is_over().then_some(now);
         describe(status, operation, phase, reason, message);
     } else if pauses && !machines.iter().all(|m| m.phase.is_over()) {
-        describe(
-            status,
-            operation,
-            Paused,
-            reason,
-            &format!("{name}: {message}"),
-        );
+        let message = format!("{name}: {message}");
+        describe(status, operation, Paused, reason, &message);
     } else {
         summarize(status, operation, None);
     }
@@ -177,7 +177,7 @@ pub fn note_refusal(
     let Some(next) = status.machines.iter_mut().find(|m| m.phase == Pending) else {
         return;
     };
-    if elapsed(next.blocked_since.get_or_insert(deadline(Duration::ZERO))) >= limit {
+    if elapsed(next.blocked_since.get_or_insert(stamp())) >= limit {
         let message = format!(
             "paused after being blocked for {}: {}",
             minutes(limit),
@@ -244,16 +244,11 @@ pub fn summarize(
     } else if let Some(next) = next {
         (Pending, next.reason, next.message.clone())
     } else {
-        let phase = if status.started_at.is_some() {
-            Running
-        } else {
-            Pending
-        };
-        (
-            phase,
-            phase.into(),
-            "checking the remaining machines".to_owned(),
-        )
+        let message = "checking the remaining machines".to_owned();
+        match status.started_at {
+            Some(_) => (Running, Running.into(), message),
+            None => (Pending, Pending.into(), message),
+        }
     };
     let blocked_since = machines
         .iter()
@@ -284,33 +279,37 @@ pub fn finish(
     let (phase, message) = if let Some(message) = canceled {
         (OperationPhase::Canceled, message)
     } else if !failed.is_empty() {
-        (
-            Failed,
-            format!("these machines failed to {verb}: {}", failed.join(", ")),
-        )
+        let failed = failed.join(", ");
+        (Failed, format!("these machines failed to {verb}: {failed}"))
     } else if skipped.is_empty() {
-        (
-            Complete,
-            format!("all machines have {done} and are healthy"),
-        )
+        let message = format!("all machines have {done} and are healthy");
+        (Complete, message)
     } else {
         let finished = count(status.machines.len() - skipped.len(), "machine");
-        (
-            Complete,
-            format!("{finished} {done}; skipped: {}", list(&skipped)),
-        )
+        let message = format!("{finished} {done}; skipped: {}", list(&skipped));
+        (Complete, message)
     };
     for machine in &mut status.machines {
         machine.workloads.clear();
     }
     status.obstacle = None;
+    end(status, operation, phase, &message);
+}
+
+/// Sets the final phase of an operation.
+pub fn end(
+    status: &mut TalosOperationStatus,
+    operation: &TalosOperation,
+    phase: OperationPhase,
+    message: &str,
+) {
     status.finished_at = Some(Time(time::now()));
-    describe(status, operation, phase, phase, &message);
+    describe(status, operation, phase, phase, message);
 }
 
 fn note_blocked(since: &mut Option<Time>, phase: OperationPhase, reason: Reason) {
     if phase != Paused && counts_as_blocked(reason) {
-        since.get_or_insert(deadline(Duration::ZERO));
+        since.get_or_insert(stamp());
     } else {
         *since = None;
     }
@@ -325,20 +324,13 @@ pub(crate) fn describe(
     message: &str,
 ) {
     let (now, reason) = (time::now(), reason.into());
-    status.hold = match phase {
-        // Each pause has its own token, so one resume releases only one pause.
-        OperationPhase::Paused => Some(now.to_string()),
-        _ => None,
-    };
+    // Each pause has its own token, so one resume releases only one pause.
+    status.hold = (phase == Paused).then(|| now.to_string());
     note_blocked(&mut status.blocked_since, phase, reason);
     if status.phase.replace(phase).is_none() {
         status.rules_version = Some(RULES_VERSION);
     }
-    status.message = message
-        .split('\n')
-        .map(printable)
-        .collect::<Vec<_>>()
-        .join("\n");
+    status.message = message.split('\n').map(printable).join("\n");
     let (all, generation) = (&mut status.conditions, operation.metadata.generation);
     let moves = (phase == OperationPhase::Running).into();
     Conditions(all, generation).set(PROGRESSING, moves, reason, message);

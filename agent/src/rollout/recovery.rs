@@ -172,11 +172,6 @@ async fn standing(
     let steady = Some(ctx.settings.daemon_set_steady);
     let has_returned =
         entries.all(|m| m.phase != Running || m.recovered_at.as_ref().map(elapsed) >= steady);
-    Some(observe(
-        record,
-        Some(&node),
-        &checks,
-        has_returned,
-        &timing(ctx),
-    ))
+    let timing = timing(ctx);
+    Some(observe(record, Some(&node), &checks, has_returned, &timing))
 }

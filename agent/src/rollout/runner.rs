@@ -7,17 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::obstacle::Obstacle;
-use ichor_api::operation::OperationMachine;
-use ichor_api::operation::OperationPhase::{Complete, Pending, Running};
+use ichor_api::operation::OperationPhase::{Pending, Running};
+use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::{TalosCluster, TalosOperation};
 use ichor_fleet::{Request, requests};
 use ichor_lock::Operation;
 use ichor_rollout::{Fleet, Gate, Hold, State, gates::Rule};
-use kube::{Client, ResourceExt as _};
+use kube::ResourceExt as _;
 use tokio::task::{Id, JoinError, JoinSet};
 
 use super::admission::{Admission, check_time, next_to_boot};
-use super::gates::{self, Replacements};
+use super::gates::await_workloads;
 use super::progress::{self, is_active};
 use super::state::OperationState;
 use super::survey::{Reads, Survey};
@@ -27,15 +27,13 @@ use crate::engine::procedure::drive;
 use crate::engine::rollout::Subject;
 use crate::engine::steps::Run;
 use crate::error::PassError;
-use crate::probe::workloads::Pods;
 use crate::procedures::kubernetes::UpgradeComponents;
 use crate::procedures::reboot::Reboot;
 use crate::runtime::context::Context;
 use crate::runtime::errors::{chain, is_conflict};
 use crate::runtime::time;
 use crate::runtime::waiters::Priority;
-use crate::status::events;
-use crate::status::write;
+use crate::status::{events, write};
 use ichor_api::reason::Reason;
 
 /// The most machines that are skipped or failed in one round.
@@ -76,12 +74,8 @@ pub async fn run(
 ) -> Ended {
     // With an empty cache, no worker would count as unavailable.
     if let Some(cache) = ctx.cache.machines.get()
-        && !matches!(
-            ctx.stopping
-                .run_until_cancelled(cache.wait_until_ready())
-                .await,
-            Some(Ok(()))
-        )
+        && let ready = ctx.stopping.run_until_cancelled(cache.wait_until_ready())
+        && !matches!(ready.await, Some(Ok(())))
     {
         return Ok(Outcome::After(ctx.settings.retry));
     }
@@ -326,59 +320,44 @@ impl<'c> Runner<'c> {
         proposal: &Proposal,
         wanted: &[String],
     ) -> kube::Result<TalosOperation> {
-        ledger::update(
-            self.ctx,
-            &self.state,
-            operation,
-            |_| true,
-            |status| {
-                // A machine that has finished since the proposal is no longer in the way.
-                let phases = |machines: &[OperationMachine]| {
-                    machines.iter().map(|m| m.phase).collect::<Vec<_>>()
-                };
-                let is_current = phases(&status.machines) == phases(operation.entries());
-                let refusal = proposal.refusal.as_ref().filter(|_| is_current);
-                for machine in &mut status.machines {
-                    if proposal.recovered.contains(&machine.name) {
-                        machine.workloads.clear();
-                    }
-                    // A sole control plane may stage only while it has a reason, so that survives a yield to its own staging.
-                    let reason = proposal.refusal.as_ref().map(|refusal| refusal.reason);
-                    let is_staging =
-                        machine.reason == Reason::Staging && reason == Some(Reason::Yielded);
-                    if machine.phase == Pending
-                        && !is_staging
-                        && !wanted.contains(&machine.name)
-                        && !self.is_running(&machine.name)
-                    {
-                        machine.reason = Reason::Unset;
-                        machine.message.clear();
-                    }
+        let change = |status: &mut TalosOperationStatus| {
+            // A machine that has finished since the proposal is no longer in the way.
+            let phases = |machines: &[OperationMachine]| {
+                machines.iter().map(|m| m.phase).collect::<Vec<_>>()
+            };
+            let is_current = phases(&status.machines) == phases(operation.entries());
+            let refusal = proposal.refusal.as_ref().filter(|_| is_current);
+            for machine in &mut status.machines {
+                if proposal.recovered.contains(&machine.name) {
+                    machine.workloads.clear();
                 }
-                let is_idle = status.machines.iter().all(|m| m.phase != Running);
-                status.obstacle = proposal.obstacle.clone().filter(|_| is_idle && is_current);
-                if let Some(refusal) = refusal.filter(|_| is_idle) {
-                    progress::note_refusal(
-                        status,
-                        operation,
-                        refusal,
-                        self.ctx.settings.hold_after,
-                    );
+                // A sole control plane may stage only while it has a reason, so that survives a yield to its own staging.
+                let reason = proposal.refusal.as_ref().map(|refusal| refusal.reason);
+                let is_staging =
+                    machine.reason == Reason::Staging && reason == Some(Reason::Yielded);
+                if machine.phase == Pending
+                    && !is_staging
+                    && !wanted.contains(&machine.name)
+                    && !self.is_running(&machine.name)
+                {
+                    machine.reason = Reason::Unset;
+                    machine.message.clear();
                 }
-                progress::summarize(status, operation, refusal);
-            },
-        )
-        .await
+            }
+            let is_idle = status.machines.iter().all(|m| m.phase != Running);
+            status.obstacle = proposal.obstacle.clone().filter(|_| is_idle && is_current);
+            if let Some(refusal) = refusal.filter(|_| is_idle) {
+                progress::note_refusal(status, operation, refusal, self.ctx.settings.hold_after);
+            }
+            progress::summarize(status, operation, refusal);
+        };
+        ledger::update(self.ctx, &self.state, operation, |_| true, change).await
     }
 
     /// Runs the machine's procedure, unless it is running or has asked to wait.
     fn spawn(&mut self, operation: &TalosOperation, machine: &str) {
-        if self.is_running(machine)
-            || self
-                .due
-                .get(machine)
-                .is_some_and(|at| *at > self.ctx.clock.now())
-        {
+        let due = self.due.get(machine);
+        if self.is_running(machine) || due.is_some_and(|at| *at > self.ctx.clock.now()) {
             return;
         }
         let is_kubernetes = operation.kubernetes_target().is_some();
@@ -399,12 +378,8 @@ impl<'c> Runner<'c> {
             let run = state
                 .open_target(operation, &cluster, &name, |s| &s.reboot)
                 .await;
-            drive(
-                &ctx,
-                &Reboot(state.clone(), &name),
-                &mut run.in_rollout(&state.pool),
-            )
-            .await
+            let procedure = Reboot(state.clone(), &name);
+            drive(&ctx, &procedure, &mut run.in_rollout(&state.pool)).await
         });
         self.due.remove(machine);
         self.running.insert(task.id(), machine.to_owned());
@@ -445,14 +420,8 @@ async fn store_requests(
     })
     .await?;
     for machine in skipped {
-        events::rollout_warning(
-            ctx,
-            operation,
-            &machine,
-            Reason::Skipped,
-            &skips::skipped_by_user(&machine),
-        )
-        .await;
+        let note = skips::skipped_by_user(&machine);
+        events::rollout_warning(ctx, operation, &machine, Reason::Skipped, &note).await;
     }
     let Some(cluster) = cluster else {
         return Ok(stored);
@@ -511,10 +480,8 @@ async fn propose(
     let mut admission = match Box::pin(admission).await {
         Ok(admission) => admission,
         Err(refusal) => {
-            return Proposal {
-                refusal: Some(refusal),
-                ..proposal
-            };
+            proposal.refusal = Some(refusal);
+            return proposal;
         }
     };
     let mut candidates = admission.fleet().candidates();
@@ -532,30 +499,6 @@ async fn propose(
         }
     }
     proposal
-}
-
-/// Checks the workloads that finished machines have evicted, and adds those machines to `recovered`.
-async fn await_workloads(
-    ctx: &Context,
-    managed: &Client,
-    operation: &TalosOperation,
-    recovered: &mut Vec<String>,
-) -> Result<(), Obstacle> {
-    for machine in operation.entries() {
-        if machine.phase != Complete || machine.workloads.is_empty() {
-            continue;
-        }
-        match gates::replacements(&Pods::new(ctx, managed), machine, time::now()).await {
-            Replacements::Ready => {}
-            Replacements::Waiting(closed) => return Err(closed),
-            Replacements::TimedOut(note) => {
-                let reason = Reason::WorkloadsNotReady;
-                events::rollout_warning(ctx, operation, &machine.name, reason, &note).await;
-            }
-        }
-        recovered.push(machine.name.clone());
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use ichor_api::operation::OperationPhase::{Complete, Failed, Paused, Pending, Ru
 use ichor_api::operation::{OperationMachine, TalosOperationStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_fleet::requests::{applies_configuration, is_pause_requested, is_resumed};
+use ichor_rollout::stored::name_of;
 use ichor_rules::availability::is_off;
 use ichor_text::count;
 
@@ -25,14 +26,10 @@ pub fn skipped_by_user(machine: &str) -> String {
 
 /// Why the rollout continues without a machine, if it does.
 pub fn skip(subject: Subject<'_>) -> Option<String> {
-    let Subject {
-        operation, name, ..
-    } = subject;
+    let (operation, name, cluster) = (subject.operation, subject.name, subject.cluster);
     let entry = operation.entry(name)?;
     let is_unsent = entry.boot_id.is_none();
-    let is_superseded = subject
-        .cluster
-        .is_some_and(|cluster| is_superseded(operation, cluster));
+    let is_superseded = cluster.is_some_and(|cluster| is_superseded(operation, cluster));
     let cause = match subject.machine {
         _ if operation.skips(name) => return Some(skipped_by_user(name)),
         None => "its TalosMachine does not exist in this cluster",
@@ -41,11 +38,7 @@ pub fn skip(subject: Subject<'_>) -> Option<String> {
             "it is powered off"
         }
         Some(machine) if is_superseded && !is_committed(operation, entry, machine) => SUPERSEDED,
-        Some(_)
-            if let Some(cause) = subject
-                .cluster
-                .and_then(|c| supersede::skip(operation, c, entry)) =>
-        {
+        Some(_) if let Some(cause) = cluster.and_then(|c| supersede::skip(operation, c, entry)) => {
             cause
         }
         Some(machine)
@@ -72,16 +65,14 @@ pub fn early_end(
     // A failure still needs action.
     let has_failed = entries.iter().any(|entry| entry.phase == Failed);
     let mut left_out = entries.iter().filter(|entry| {
-        let is_due = machines
-            .iter()
-            .any(|m| m.metadata.name.as_ref() == Some(&entry.name));
+        let is_due = machines.iter().any(|m| name_of(m) == entry.name);
         entry.skipped && is_due && !has_failed && !operation.skips(&entry.name)
     });
     let cause = left_out.find_map(|entry| {
         let superseded = is_superseded(operation, cluster).then_some(SUPERSEDED);
         superseded.or(supersede::skip(operation, cluster, entry))
     })?;
-    let done = progress::names(entries, |m| m.phase == Complete && !m.skipped);
+    let done = progress::names(entries, progress::is_done);
     let (done, total) = (done.len(), count(entries.len(), "machine"));
     Some(format!(
         "the rollout stopped after {done} of {total}, because {cause}"
@@ -118,18 +109,13 @@ pub fn is_superseded(operation: &TalosOperation, cluster: &TalosCluster) -> bool
     let is_stopped =
         is_pause_requested(operation) || operation.entries().iter().any(has_failed_installation);
     let is_reverted = operation.upgrade_request().is_some_and(|request| {
-        let lowest = cluster
-            .upgrade_status()
-            .and_then(|status| match request.component() {
-                Component::Talos => status.talos_version.as_deref(),
-                Component::Kubernetes => status.kubernetes_version.as_deref(),
-            });
-        let [lowest, own, target] = [
-            lowest,
-            request.to(),
-            cluster.target_version(request.component()),
-        ]
-        .map(|v| v.map(|v| v.trim_start_matches('v')));
+        let (status, component) = (cluster.upgrade_status(), request.component());
+        let lowest = status.and_then(|status| match component {
+            Component::Talos => status.talos_version.as_deref(),
+            Component::Kubernetes => status.kubernetes_version.as_deref(),
+        });
+        let [lowest, own, target] = [lowest, request.to(), cluster.target_version(component)]
+            .map(|v| v.map(|v| v.trim_start_matches('v')));
         target != own && target.is_none_or(|_| target == lowest)
     });
     operation.is_superseded(cluster)

@@ -54,12 +54,8 @@ pub async fn verified(
         if writes.any(|at| *at > start.issued) {
             return Ok(None);
         }
-        secrets.insert(
-            name.clone(),
-            secret
-                .and_then(|s| s.resource_version())
-                .unwrap_or_default(),
-        );
+        let version = secret.and_then(|secret| secret.resource_version());
+        secrets.insert(name.clone(), version.unwrap_or_default());
     }
     if start.secrets.is_empty() {
         start.secrets.clone_from(&secrets);
@@ -89,10 +85,8 @@ pub async fn refresh<K: Namespaced>(
         return Ok(None);
     }
     // The cluster's own marker can depend on this one.
-    ctx.wake_cluster(
-        &cluster.namespace().unwrap_or_default(),
-        &cluster.name_any(),
-    );
+    let namespace = cluster.namespace().unwrap_or_default();
+    ctx.wake_cluster(&namespace, &cluster.name_any());
     let patch = Start::patch(current.as_ref());
     Ok(Some(merge(&ctx.client, object, patch).await?))
 }

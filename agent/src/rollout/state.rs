@@ -70,14 +70,9 @@ impl OperationState {
 
     /// The claims of the operation and of its machines on the cluster lock.
     pub fn locks(&self) -> Vec<Slot<LockState>> {
-        let mut locks = vec![self.engine.lock.clone()];
-        locks.extend(
-            self.targets
-                .values()
-                .iter()
-                .map(|target| target.engine.lock.clone()),
-        );
-        locks
+        let targets = self.targets.values();
+        let engines = std::iter::once(&self.engine).chain(targets.iter().map(|t| &t.engine));
+        engines.map(|engine| engine.lock.clone()).collect()
     }
 
     /// Opens a rollout, whose machines share its lock.

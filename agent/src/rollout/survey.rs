@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ichor_api::conditions::BlockedReason;
+use ichor_api::conditions::{BlockedReason, NODE_READY};
 use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
@@ -16,7 +16,6 @@ use crate::probe::node::is_ready;
 use crate::runtime::context::Context;
 use crate::runtime::errors::chain;
 use crate::runtime::time::now;
-use ichor_api::conditions::NODE_READY;
 use ichor_rules::membership::is_member;
 
 /// The most unavailable Nodes that are read again before the last list of Nodes is reused.
@@ -41,13 +40,9 @@ pub struct Survey {
 }
 
 pub fn unreadable(error: &dyn std::error::Error) -> Obstacle {
-    Obstacle::new(
-        BlockedReason::NodeUnknown,
-        format!(
-            "cannot check whether another machine may restart: {}",
-            chain(error)
-        ),
-    )
+    let cause = chain(error);
+    let message = format!("cannot check whether another machine may restart: {cause}");
+    Obstacle::new(BlockedReason::NodeUnknown, message)
 }
 
 impl Survey {
@@ -79,11 +74,8 @@ impl Survey {
             .kubernetes(cluster)
             .await
             .map_err(|e| unreadable(&e))?;
-        let last = &ctx
-            .observed
-            .clusters
-            .get(&cluster.uid().unwrap_or_default())
-            .nodes;
+        let uid = cluster.uid().unwrap_or_default();
+        let last = &ctx.observed.clusters.get(&uid).nodes;
         let reader = DirectReader::new(client.clone());
         let cached = last.lock().await.clone();
         if let Some((at, nodes)) = cached

@@ -2,7 +2,7 @@
 
 use ichor_api::conditions::RolloutReason::RolloutPaused;
 use ichor_api::history::TalosChange;
-use ichor_api::operation::OperationPhase;
+use ichor_api::operation::OperationPhase::{Complete, Failed, Paused, Pending};
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_diagnosis::progress::lowest_version;
@@ -59,8 +59,8 @@ async fn pause_upgrades(
                 "paused because TalosOperation {} rolls back this upgrade",
                 rollback.name_any()
             );
-            let (phase, reason) = (OperationPhase::Paused, RolloutPaused);
-            let pause = |status: &mut _| describe(status, &upgrade, phase, reason, &message);
+            let pause =
+                |status: &mut _| describe(status, &upgrade, Paused, RolloutPaused, &message);
             write(&ctx.client, &upgrade, pause).await?;
         }
     }
@@ -129,29 +129,29 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
         Box::pin(pause_upgrades(ctx, operation, &selected)).await?;
     }
     let written = write(&ctx.client, operation, |status| {
-        let (phase, message) = if names.is_empty() {
-            status.finished_at = Some(Time(time::now()));
-            match (has_matches, &operation.spec.rollback) {
-                (false, _) => (
-                    OperationPhase::Failed,
-                    "the operation's target matches no approved TalosMachine",
-                ),
-                (true, Some(_)) => (
-                    OperationPhase::Failed,
-                    "no selected machine runs the last upgrade by Ichor. To roll back an earlier upgrade, name its machines",
-                ),
-                (true, None) if upgraded.is_none() => (
-                    OperationPhase::Failed,
-                    "no selected machine is a member of the cluster",
-                ),
-                (true, None) => (
-                    OperationPhase::Complete,
-                    "all selected machines already run the requested image",
-                ),
-            }
+        let (phase, message) = if !names.is_empty() {
+            (Pending, "")
+        } else if !has_matches {
+            (
+                Failed,
+                "the operation's target matches no approved TalosMachine",
+            )
+        } else if operation.spec.rollback.is_some() {
+            (
+                Failed,
+                "no selected machine runs the last upgrade by Ichor. To roll back an earlier upgrade, name its machines",
+            )
+        } else if upgraded.is_none() {
+            (Failed, "no selected machine is a member of the cluster")
         } else {
-            (OperationPhase::Pending, "")
+            (
+                Complete,
+                "all selected machines already run the requested image",
+            )
         };
+        if phase.is_over() {
+            status.finished_at = Some(Time(time::now()));
+        }
         describe(status, operation, phase, phase, message);
         status.operation = operation.spec.operation().map(str::to_owned);
         status.changes = is_for_configuration(operation).then(|| super::cancel::cause(&all));
@@ -166,7 +166,7 @@ pub async fn select(ctx: &Context, operation: &TalosOperation) -> Result<Outcome
                 // Admission has not checked a skip that is already requested.
                 entry.retried = machine.damage().is_some() && !operation.skips(&entry.name);
             } else {
-                entry.phase = OperationPhase::Failed;
+                entry.phase = Failed;
                 entry.message =
                     format!("TalosMachine {} does not exist in this cluster", entry.name);
             }

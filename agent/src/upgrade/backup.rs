@@ -9,10 +9,12 @@ use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::{EtcdSnapshotOperation, OperationPhase};
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_rollout::stored::name_of;
 use ichor_upgrade::{Installer, Version, check_backup, running};
 use kube::{Api, ResourceExt as _};
 
 use crate::error::PassError;
+use crate::rollout::progress;
 use crate::runtime::context::Context;
 use crate::runtime::deletion::delete_by_uid;
 use crate::runtime::time::elapsed;
@@ -72,11 +74,7 @@ fn required(
         UpgradeRequest::Talos(to) | UpgradeRequest::Kubernetes(to) => to.parse().ok(),
         UpgradeRequest::Image(image) => Installer::parse(image).version,
     };
-    let is_done = |name: &str| {
-        operation
-            .entry(name)
-            .is_some_and(|e| e.phase == OperationPhase::Complete && !e.skipped)
-    };
+    let is_done = |name: &str| operation.entry(name).is_some_and(progress::is_done);
     let is_behind = |m: &TalosMachine| {
         let versions = running::version(m, request.component()).zip(to.as_ref());
         !is_done(&m.name_any()) && versions.is_none_or(|(from, to)| from.minor() < to.minor())
@@ -88,25 +86,15 @@ fn required(
         return Some(Before::LastControlPlane);
     }
     let entries = operation.entries();
-    let is_control_plane = |name: &str| {
-        machines
-            .iter()
-            .any(|m| m.is_control_plane() && m.name_any() == name)
-    };
+    let find = |name: &str| machines.iter().find(|m| name_of(m) == name);
+    let is_control_plane = |name: &str| find(name).is_some_and(|m| m.is_control_plane());
     // The repair of a worker needs no backup, so it does not replace the first control plane's.
     let is_first = entries
         .iter()
         .filter(|e| is_control_plane(&e.name) || !is_control_plane(machine))
         .all(|e| e.boot_id.is_none() && !is_done(&e.name));
-    let is_minor = || {
-        entries.iter().any(|e| {
-            machines
-                .iter()
-                .find(|m| m.metadata.name.as_ref() == Some(&e.name))
-                .is_none_or(|m| is_behind(m))
-        })
-    };
-    (is_first && is_minor()).then_some(Before::FirstMachine)
+    let mut listed = entries.iter().map(|e| find(&e.name));
+    (is_first && listed.any(|m| m.is_none_or(|m| is_behind(m)))).then_some(Before::FirstMachine)
 }
 
 /// Requests the backup if necessary. Returns `None` once a recent one has been verified.
@@ -157,21 +145,13 @@ async fn request(
         .iter()
         .find(|b| b.phase().is_over())
         .filter(|b| b.phase() == OperationPhase::Failed);
-    Ok(Some(
-        match failed.and_then(|backup| backup.status.as_ref()) {
-            Some(status) => Obstacle::new(
-                BackupUnavailable,
-                format!(
-                    "the etcd backup before the {subject} failed (retrying): {}",
-                    status.message
-                ),
-            ),
-            None => Obstacle::new(
-                BackingUp,
-                format!("taking an etcd backup before the {subject}"),
-            ),
-        },
-    ))
+    let Some(status) = failed.and_then(|backup| backup.status.as_ref()) else {
+        let message = format!("taking an etcd backup before the {subject}");
+        return Ok(Some(Obstacle::new(BackingUp, message)));
+    };
+    let cause = &status.message;
+    let message = format!("the etcd backup before the {subject} failed (retrying): {cause}");
+    Ok(Some(Obstacle::new(BackupUnavailable, message)))
 }
 
 #[cfg(test)]

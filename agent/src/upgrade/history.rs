@@ -15,8 +15,7 @@ use kube::ResourceExt as _;
 use crate::error::PassError;
 use crate::rollout::progress;
 use crate::runtime::context::Context;
-use crate::runtime::time;
-use crate::runtime::time::hold_token;
+use crate::runtime::time::{self, hold_token};
 use crate::status::write;
 
 /// The length of `status.upgrade.history`.
@@ -28,10 +27,8 @@ pub async fn record(ctx: &Context, operation: &TalosOperation) -> Result<(), Pas
     if operation.upgrade_request().is_none() && operation.planned_for().is_none() {
         return Ok(());
     }
-    let (namespace, name) = (
-        operation.namespace().unwrap_or_default(),
-        &operation.spec.cluster_ref.name,
-    );
+    let namespace = operation.namespace().unwrap_or_default();
+    let name = &operation.spec.cluster_ref.name;
     let Some(cluster) = ctx.reader.get::<TalosCluster>(&namespace, name).await? else {
         return Ok(());
     };
@@ -178,13 +175,8 @@ fn start(
         Some(to) => (Reason::ExplicitUpgrade, to),
         None => (Reason::RolledBack, "a rollback"),
     };
-    hold(
-        status,
-        cluster,
-        component,
-        reason,
-        format!("TalosOperation {name} requested {what}"),
-    );
+    let message = format!("TalosOperation {name} requested {what}");
+    hold(status, cluster, component, reason, message);
 }
 
 #[cfg(test)]

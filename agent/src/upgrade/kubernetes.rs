@@ -9,17 +9,17 @@ mod preflight;
 
 pub use self::manifests::AppliedManifests;
 
-use ichor_api::kubernetes::{KubernetesReason, KubernetesStep};
+use ichor_api::kubernetes::KubernetesStep::{
+    self, ApiServer, Controllers, Kubelet, Manifests, Preflight,
+};
 use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase::{self, Failed, Paused, Pending};
-use ichor_api::operation::TalosOperationStatus;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_fleet::requests;
 use ichor_k8s::reader::ReadError;
 use ichor_rules::availability::is_off;
 use ichor_rules::membership::{Membership, may_be_member, membership};
 use ichor_upgrade::{Version, keeps_kubelet};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use tokio::sync::Mutex;
 
@@ -28,12 +28,11 @@ use crate::engine::rollout::Rollout;
 use crate::engine::steps::next_probe;
 use crate::error::PassError;
 use crate::procedures::kubernetes::components;
-use crate::rollout::progress::{self, describe};
+use crate::rollout::progress::{self, describe, end};
 use crate::rollout::{gates, skips};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
-use crate::runtime::time;
-use crate::runtime::time::{elapsed, minutes};
+use crate::runtime::time::{self, elapsed, minutes};
 use crate::safeguards::mode::{self, Admitted, Work};
 use crate::status::write;
 use ichor_api::conditions::BlockedReason;
@@ -53,20 +52,11 @@ struct Upgrade<'a> {
     absent: Vec<TalosMachine>,
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(derive_more::From)]
 enum Stop {
-    #[error("{}", .0.message)]
     Blocked(Obstacle),
-    #[error(transparent)]
-    Read(#[from] ReadError),
-    #[error("{}", ichor_k8s::reader::api_cause(.0))]
-    Write(#[from] kube::Error),
-}
-
-impl From<Obstacle> for Stop {
-    fn from(block: Obstacle) -> Self {
-        Self::Blocked(block)
-    }
+    Read(ReadError),
+    Write(kube::Error),
 }
 
 /// Runs the work between two rollouts, and then begins the next step or ends the operation.
@@ -102,11 +92,9 @@ pub async fn advance(
                 machines: Vec::new(),
                 absent: Vec::new(),
             };
-            return match ctx
-                .stopping
-                .run_until_cancelled(Box::pin(upgrade.run()))
-                .await
-            {
+            let run = Box::pin(upgrade.run());
+            let result = ctx.stopping.run_until_cancelled(run).await;
+            return match result {
                 Some(Ok(outcome)) => Ok(outcome),
                 Some(Err(Stop::Read(error))) => Err(error.into()),
                 Some(Err(Stop::Write(error))) => Err(error.into()),
@@ -120,12 +108,7 @@ pub async fn advance(
     write(&ctx.client, operation, |status| {
         // A machine that has finished an earlier step still has the old kubelet.
         let step = status.kubernetes.as_ref().map(|own| own.step);
-        if phase == OperationPhase::Canceled
-            && matches!(
-                step,
-                Some(KubernetesStep::ApiServer | KubernetesStep::Controllers)
-            )
-        {
+        if phase == OperationPhase::Canceled && matches!(step, Some(ApiServer | Controllers)) {
             status.machines.iter_mut().for_each(|m| m.skipped = true);
         }
         end(status, operation, phase, &message);
@@ -134,19 +117,8 @@ pub async fn advance(
     Ok(Outcome::Done)
 }
 
-fn end(
-    status: &mut TalosOperationStatus,
-    operation: &TalosOperation,
-    phase: OperationPhase,
-    message: &str,
-) {
-    status.finished_at = Some(Time(time::now()));
-    describe(status, operation, phase, phase, message);
-}
-
 impl Upgrade<'_> {
     async fn run(&mut self) -> Result<Outcome, Stop> {
-        use KubernetesStep::{ApiServer, Controllers, Kubelet, Manifests, Preflight};
         let (ctx, operation) = (self.ctx, &self.operation);
         if requests::hold(operation).is_some() || requests::is_pause_requested(operation) {
             write(&ctx.client, operation, |status| {
@@ -175,7 +147,7 @@ impl Upgrade<'_> {
         let step = operation.kubernetes_step();
         if step == Preflight {
             // The wait for a maintenance window needs no list of machines.
-            self.check_schedule()?;
+            gates::check_schedule(&self.operation, self.cluster)?;
         }
         self.read_machines().await?;
         let operation = &self.operation;
@@ -226,10 +198,8 @@ impl Upgrade<'_> {
     }
 
     async fn read_machines(&mut self) -> Result<(), ReadError> {
-        let (namespace, name) = (
-            self.cluster.namespace().unwrap_or_default(),
-            self.cluster.name_any(),
-        );
+        let namespace = self.cluster.namespace().unwrap_or_default();
+        let name = self.cluster.name_any();
         let all = self.ctx.reader.machines_of(&namespace, &name).await?;
         self.machines = all
             .iter()
@@ -283,17 +253,13 @@ impl Upgrade<'_> {
 
     /// No component may have a newer minor version than any API server.
     fn check_skew(&self, from: &str) -> Result<(), Obstacle> {
-        let is_current = |version: &str| {
-            version
-                .parse::<Version>()
-                .is_ok_and(|v| v.minor() == self.version.minor())
-        };
         let is_outdated = |m: &&TalosMachine| {
-            let version = m
+            let reported = m
                 .status
                 .as_ref()
                 .and_then(|s| s.api_server_version.as_deref());
-            !is_current(version.unwrap_or(from))
+            let version = reported.unwrap_or(from).parse::<Version>();
+            !version.is_ok_and(|version| version.minor() == self.version.minor())
         };
         let may_serve =
             |m: &&TalosMachine| m.is_control_plane() && membership(m) == Membership::Leaving;
@@ -317,21 +283,9 @@ impl Upgrade<'_> {
         })
     }
 
-    fn check_schedule(&self) -> Result<(), Obstacle> {
-        if requests::heeds(
-            ichor_rollout::Gate::Window,
-            &self.operation,
-            self.cluster,
-            time::now(),
-        ) {
-            gates::schedule(self.cluster, time::now())?;
-        }
-        Ok(())
-    }
-
     /// The gates of the steps that start no machine.
     async fn pass_gates(&self) -> Result<Admitted, Obstacle> {
-        self.check_schedule()?;
+        gates::check_schedule(&self.operation, self.cluster)?;
         self.admit().await
     }
 
@@ -340,14 +294,6 @@ impl Upgrade<'_> {
         let admitted =
             mode::admit_disruption(self.ctx, &namespace, &self.cluster.name_any(), Work::New).await;
         Ok(admitted?)
-    }
-
-    fn reports(&self, reason: KubernetesReason) -> bool {
-        self.operation
-            .status
-            .iter()
-            .flat_map(|s| &s.conditions)
-            .any(|c| c.reason == reason)
     }
 
     async fn report(

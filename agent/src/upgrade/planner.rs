@@ -15,9 +15,8 @@ use kube::ResourceExt as _;
 use self::decide::Facts;
 use crate::error::PassError;
 use crate::runtime::context::Context;
-use crate::status::Conditions;
 use crate::status::activity::operations;
-use crate::status::events;
+use crate::status::{Conditions, events};
 use crate::upgrade;
 
 /// The result of one pass of the planner.
@@ -34,16 +33,11 @@ impl UpgradeCheck {
         cluster: &TalosCluster,
         machines: &[TalosMachine],
     ) -> Result<Self, PassError> {
-        let is_upgrading = cluster
-            .upgrade_status()
-            .is_some_and(|s| s.history.iter().any(|record| record.outcome.is_none()));
+        let mut history = cluster.upgrade_history().iter();
+        let is_upgrading = history.any(|record| record.outcome.is_none());
         let operations = if is_upgrading || cluster.manages_versions() {
-            operations(
-                ctx,
-                &cluster.namespace().unwrap_or_default(),
-                &cluster.name_any(),
-            )
-            .await?
+            let namespace = cluster.namespace().unwrap_or_default();
+            operations(ctx, &namespace, &cluster.name_any()).await?
         } else {
             Vec::new()
         };
@@ -88,10 +82,8 @@ impl UpgradeCheck {
             events::up_to_date(ctx, after, condition).await;
         }
         // The same write may have detected a restore.
-        if let Some(operation) = self
-            .start
-            .as_ref()
-            .filter(|_| after.restore_hold().is_none())
+        if let Some(operation) = &self.start
+            && after.restore_hold().is_none()
         {
             upgrade::create(ctx, operation).await?;
         }

@@ -7,7 +7,6 @@ use ichor_api::conditions::READY;
 use ichor_api::operation::OperationPhase::{Complete, Pending};
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_upgrade::Version;
 use kube::ResourceExt as _;
 
 use crate::engine::pull::Pull;
@@ -31,10 +30,8 @@ impl Prefetch {
         cluster
             .target_version(Component::Kubernetes)
             .filter(|_| operation.installs_talos() && operation.is_automatic())?;
-        operation
-            .entries()
-            .iter()
-            .find(|m| m.boot_id.is_some() && !m.phase.is_over())?;
+        let mut entries = operation.entries().iter();
+        entries.find(|m| m.boot_id.is_some() && !m.phase.is_over())?;
         let all = ctx.watched_in(cluster);
         // The last machine goes first, so that its own reboot does not interrupt the pull.
         let machine: &TalosMachine = operation
@@ -52,11 +49,7 @@ impl Prefetch {
             })?;
         let pull = self.0.entry(machine.name_any()).or_default().clone();
         let plan = ichor_upgrade::plan(cluster, all.iter().map(AsRef::as_ref));
-        let version: &Version = &plan
-            .hops
-            .iter()
-            .find(|hop| hop.component == Component::Kubernetes)?
-            .to;
+        let version = &plan.hops_of(Component::Kubernetes).next()?.to;
         let (_, talos) = connect(ctx, cluster, machine).await.ok()?;
         let images = retagged(&components::enabled(&talos).await.ok()?, version);
         Pull::of(pull, images)

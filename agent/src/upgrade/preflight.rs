@@ -53,24 +53,23 @@ pub async fn check(
             };
             checks.push(Box::pin(prepare(ctx, rollout, subject)));
         }
-        let (mut blocked, mut pulling) = (None::<Obstacle>, None::<Obstacle>);
+        let mut refusals = Vec::new();
         for (result, name) in join_all(checks).await.into_iter().zip(batch) {
-            let Err(Obstacle {
-                reason, message, ..
-            }) = result
-            else {
+            if let Err(why) = result {
+                refusals.push(on_machine(name, why));
+            } else {
                 passed.insert(name.clone());
-                continue;
-            };
-            let first = match reason {
-                Reason::PullingInstaller => &mut pulling,
-                _ => &mut blocked,
-            };
-            first.get_or_insert(Obstacle::new(reason, format!("{name}: {message}")));
+            }
         }
-        if let Some(refusal) = blocked.or(pulling) {
+        let is_pulling = |why: &Obstacle| why.reason == Reason::PullingInstaller;
+        if let Some(refusal) = refusals.into_iter().min_by_key(is_pulling) {
             return Err(refusal);
         }
     }
     Ok(())
+}
+
+/// Names the machine whose check has failed.
+pub fn on_machine(name: &str, why: Obstacle) -> Obstacle {
+    Obstacle::new(why.reason, format!("{name}: {}", why.message))
 }

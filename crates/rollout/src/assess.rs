@@ -1,6 +1,7 @@
 //! Takes a machine through the gates.
 
 use ichor_api::recovery::LossKind;
+use itertools::Itertools as _;
 
 use crate::gates::Rule;
 use crate::{Fleet, Gate, Kind, Purpose, State, Wait, Work};
@@ -47,17 +48,9 @@ impl Fleet {
 
     /// The machine that starts next, or else the machine whose waits the rollout reports.
     pub fn assess_next(&self) -> Option<(usize, Assessment)> {
-        let all = self
-            .candidates()
-            .into_iter()
-            .map(|at| (at, self.assess(at)));
-        all.reduce(|first, next| {
-            if first.1.waits.is_empty() {
-                first
-            } else {
-                next
-            }
-        })
+        let candidates = self.candidates().into_iter();
+        let all = candidates.map(|at| (at, self.assess(at)));
+        all.find_or_last(|(_, assessment)| assessment.waits.is_empty())
     }
 
     fn assess_after(&self, at: usize, turn: impl IntoIterator<Item = Wait>) -> Assessment {

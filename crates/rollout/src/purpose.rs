@@ -1,7 +1,6 @@
 //! Classifies a change for each machine.
 
-use crate::gates::Rule;
-use crate::gates::Waiver;
+use crate::gates::{Rule, Waiver};
 use crate::standing::{is_lasting, is_undone_by};
 use crate::{Change, Fleet, Gate, Health, Kind, Machine, Purpose, State, Work};
 

@@ -13,9 +13,8 @@ use ichor_rules::availability::{is_off, reported_node_ready};
 use ichor_text::printable;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::Started;
 use crate::standing::is_undone_by;
-use crate::{Change, Health, Kind, Machine, Work};
+use crate::{Change, Health, Kind, Machine, Started, Work};
 
 impl Change {
     /// A new change whose machines Ichor orders.

@@ -28,11 +28,8 @@ const SLOW_START: Duration = Duration::from_mins(30);
 pub fn expect(record: &mut WorkloadRecord, running: Vec<ExpectedWorkload>) {
     for workload in running {
         let owner = Owner::from(&workload);
-        match record
-            .expected
-            .iter()
-            .position(|known| Owner::from(known) == owner)
-        {
+        let mut known = record.expected.iter().map(Owner::from);
+        match known.position(|known| known == owner) {
             // An earlier drain may already have lowered the count.
             Some(at)
                 if record.expected[at].revisions == workload.revisions
@@ -131,10 +128,8 @@ fn judge(
     census: &Census,
     timing: &Timing,
 ) {
-    let (earlier, may_begin) = (
-        std::mem::take(&mut record.losses),
-        is_quiet(machines, timing),
-    );
+    let earlier = std::mem::take(&mut record.losses);
+    let may_begin = is_quiet(machines, timing);
     let failing = failing(machines, census);
     for suspect in suspects(&machines[at], &failing, census, &timing.now, timing.watch) {
         let Suspect {

@@ -1,9 +1,7 @@
 //! The rules for one upgrade. They also apply to an operation that a user created.
 
 use crate::blocker::unreported;
-use crate::obstacle;
-use ichor_api::conditions::UpgradeReason as Reason;
-use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason};
+use ichor_api::conditions::{CONFIG_APPLIED, ConfigurationReason, UpgradeReason as Reason};
 use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::Component;
 use ichor_api::{TalosCluster, TalosMachine};
@@ -12,7 +10,7 @@ use ichor_text::shell::Command;
 use crate::compatibility::{self, OLDEST_UPGRADABLE, UKI_COMMAND_LINE};
 use crate::image::{FactoryRepository, METAL};
 use crate::running::{self, name};
-use crate::{Installer, Minor, Version, etcd, extensions};
+use crate::{Installer, Minor, Version, etcd, extensions, obstacle};
 use ichor_rules::membership::may_be_member;
 
 /// Whether `installer` may be installed on `machine` now.
@@ -157,27 +155,22 @@ fn check_talos_api(machine: &TalosMachine) -> Result<(), Obstacle> {
 }
 
 fn staged(machine: &TalosMachine) -> Obstacle {
+    let name = name(machine);
     // During a trial, the stored configuration differs from the active one too.
     if machine
         .condition(CONFIG_APPLIED)
         .is_some_and(|c| c.reason == ConfigurationReason::Sending)
     {
-        return obstacle(
-            Reason::UpgradeWaiting,
-            format!(
-                "{} is still receiving a configuration change",
-                name(machine)
-            ),
-        );
+        let message = format!("{name} is still receiving a configuration change");
+        return obstacle(Reason::UpgradeWaiting, message);
     }
     let reboot = Command::new("kubectl ichor reboot")
-        .arg(name(machine))
+        .arg(name)
         .namespace(machine.metadata.namespace.as_deref().unwrap_or_default());
     obstacle(
         Reason::ConfigurationStaged,
         format!(
-            "{} has a staged configuration, which the installer would not validate. To apply it first: {reboot}",
-            name(machine)
+            "{name} has a staged configuration, which the installer would not validate. To apply it first: {reboot}"
         ),
     )
 }
@@ -245,10 +238,8 @@ pub fn check_pair(talos: Minor, kubernetes: Minor) -> Result<(), Obstacle> {
         return Ok(());
     }
     let fix = if kubernetes < range.0 {
-        format!(
-            "Set spec.kubernetes.version to a release of {} or later",
-            range.0
-        )
+        let oldest = range.0;
+        format!("Set spec.kubernetes.version to a release of {oldest} or later")
     } else {
         let needed = compatibility::talos_for(kubernetes);
         format!("Kubernetes {kubernetes} needs Talos {needed}, so set spec.talos.version too")

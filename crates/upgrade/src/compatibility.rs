@@ -15,19 +15,14 @@ pub const UKI_COMMAND_LINE: Minor = Minor(1, 14);
 const KUBERNETES_OFFSETS: (u64, u64) = (18, 23);
 
 /// An inclusive range of minor versions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{_0} to {_1}")]
 pub struct Range(pub Minor, pub Minor);
 
 impl Range {
     /// Whether the range includes `minor`.
     pub fn contains(self, minor: Minor) -> bool {
         (self.0..=self.1).contains(&minor)
-    }
-}
-
-impl std::fmt::Display for Range {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} to {}", self.0, self.1)
     }
 }
 

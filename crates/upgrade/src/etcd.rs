@@ -1,12 +1,11 @@
 //! The prerequisites of etcd 3.7, which arrives with Talos 1.14. The installer checks none of them.
 
-use crate::obstacle;
 use ichor_api::TalosMachine;
 use ichor_api::conditions::UpgradeReason::EtcdIncompatible;
 use ichor_api::obstacle::Obstacle;
 
 use crate::running::name;
-use crate::{Minor, Version};
+use crate::{Minor, Version, obstacle};
 
 const TALOS: Minor = Minor(1, 14);
 /// etcd 3.7 requires 3.6.11 or later on all members. Talos 1.13.0 has 3.6.9.

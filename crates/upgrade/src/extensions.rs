@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::obstacle;
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::InstallerChoice;
@@ -12,7 +11,7 @@ use ichor_text::shell::Command;
 
 use crate::image::{EMPTY_SCHEMATIC, runs};
 use crate::running::{self, name};
-use crate::{Minor, Version};
+use crate::{Minor, Version, obstacle};
 
 /// Talos reports these as extensions, but its image builder generates them.
 const GENERATED: [&str; 2] = ["modules.dep", "embedded-config"];

@@ -1,7 +1,6 @@
 //! Chooses each machine's installer image.
 
 use crate::blocker::unreported;
-use crate::obstacle;
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::InstallerFacts;
@@ -9,7 +8,7 @@ use ichor_api::{TalosCluster, TalosMachine};
 use serde::Serialize;
 
 use crate::running::{self, name};
-use crate::{Minor, Version};
+use crate::{Minor, Version, obstacle};
 
 const DEFAULT_FACTORY: &str = "factory.talos.dev";
 const PRE_RELEASES: [&str; 3] = ["-alpha", "-beta", "-rc"];
@@ -140,22 +139,13 @@ impl Installer {
 }
 
 /// The installer in a machine configuration, if an upgrade installs another one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, derive_more::Display)]
+#[display("another {} than the configured installer {repository}", differs.join(" and "))]
 pub struct Difference {
     /// The configured reference, without its tag.
     pub repository: String,
     /// The parts that differ, such as `registry`.
     pub differs: Vec<&'static str>,
-}
-
-impl std::fmt::Display for Difference {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (parts, configured) = (self.differs.join(" and "), &self.repository);
-        write!(
-            f,
-            "another {parts} than the configured installer {configured}"
-        )
-    }
 }
 
 impl Installer {
@@ -261,17 +251,14 @@ fn derive(facts: &InstallerFacts, platform: &str) -> Result<String, Underivable>
     let sources = [installed, configured].into_iter().flatten();
     let source = sources
         .filter_map(FactoryRepository::parse)
-        .find(|r| r.schematic == schematic);
+        .find_map(|r| (r.schematic == schematic).then_some(r.factory));
     let reported = facts.factory.as_deref().map(|url| {
         url.split_once("://")
             .map_or(url, |(_, rest)| rest)
             .trim_end_matches('/')
     });
     let repository = FactoryRepository {
-        factory: source
-            .map(|r| r.factory)
-            .or(reported)
-            .unwrap_or(DEFAULT_FACTORY),
+        factory: source.or(reported).unwrap_or(DEFAULT_FACTORY),
         platform: Some(platform),
         secure_boot: facts.needs_signed_image(),
         schematic,

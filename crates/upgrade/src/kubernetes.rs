@@ -2,14 +2,13 @@
 
 pub mod removed;
 
-use std::fmt;
-
 use serde_json::Value;
 
 use crate::{Minor, Version};
 
 /// A part of Kubernetes whose image Talos configures.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{}", self.name())]
 #[allow(missing_docs, reason = "the names are those of Kubernetes")]
 pub enum Component {
     ApiServer,
@@ -58,15 +57,11 @@ impl Component {
             Self::Proxy => ("KubeProxyConfig", &["cluster", "proxy"]),
             Self::Kubelet => ("KubeletConfig", &["machine", "kubelet"]),
         };
-        match documents.iter().position(|d| d["kind"] == kind) {
-            Some(index) => Some((index, &[])),
-            None => Some((
-                documents
-                    .iter()
-                    .position(|d| d.is_object() && d["kind"].is_null())?,
-                legacy,
-            )),
+        if let Some(index) = documents.iter().position(|d| d["kind"] == kind) {
+            return Some((index, &[]));
         }
+        let is_legacy = |d: &Value| d.is_object() && d["kind"].is_null();
+        Some((documents.iter().position(is_legacy)?, legacy))
     }
 
     fn settings(self, documents: &[Value]) -> Option<&Value> {
@@ -92,12 +87,6 @@ impl Component {
         } else {
             Ok(())
         }
-    }
-}
-
-impl fmt::Display for Component {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

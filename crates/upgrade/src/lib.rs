@@ -30,6 +30,6 @@ pub use image::{
     Difference, EMPTY_SCHEMATIC, FactoryRepository, GENERIC, Installer, installer, needs_install,
 };
 pub use plan::{Hop, Plan, PlannedMachine, plan, without_skipped};
-pub use request::predecessor;
+pub use request::{named, predecessor};
 pub use route::{keeps_kubelet, list_pins};
 pub use version::{InvalidVersion, Minor, Version};

@@ -1,13 +1,12 @@
 //! Keeps an installer entry from silently changing the overlay that a single-board computer boots with.
 
-use crate::obstacle;
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosMachine};
 
-use crate::EMPTY_SCHEMATIC;
 use crate::extensions::has_booted;
 use crate::running::name;
+use crate::{EMPTY_SCHEMATIC, obstacle};
 
 /// The value of an entry's `overlay` for a schematic that has none.
 pub const NONE: &str = "none";

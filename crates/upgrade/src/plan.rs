@@ -1,6 +1,5 @@
 //! Orders the hops from the running versions to the targets.
 
-use crate::obstacle;
 use ichor_api::obstacle::Obstacle;
 use ichor_api::reason::Reason;
 use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome};
@@ -12,7 +11,7 @@ use serde::Serialize;
 use crate::checks::{check_backup, check_change, check_kubelet, check_kubernetes, check_machine};
 use crate::route::{self, Route, keeps_kubelet};
 use crate::running::{self, name};
-use crate::{Difference, Version, compatibility, etcd, extensions, installer};
+use crate::{Difference, Version, compatibility, etcd, extensions, installer, obstacle};
 use ichor_rules::membership::may_be_member;
 
 /// The work that brings a cluster to its targets. Nothing starts while it has a blocker.
@@ -94,21 +93,21 @@ impl Plan {
         self.hops.is_empty() && self.blockers.is_empty()
     }
 
+    /// The hops that upgrade `component`, in order.
+    pub fn hops_of(&self, component: Component) -> impl Iterator<Item = &Hop> {
+        let hops = self.hops.iter();
+        hops.filter(move |hop| hop.component == component)
+    }
+
     /// The total number of reboots. Kubernetes upgrades need none.
     pub fn reboots(&self) -> usize {
-        let talos = self
-            .hops
-            .iter()
-            .filter(|hop| hop.component == Component::Talos);
+        let talos = self.hops_of(Component::Talos);
         self.staged_reboots.len() + talos.map(|hop| hop.machines.len()).sum::<usize>()
     }
 
     /// Whether every hop supports the `kubelet` of a Node that the plan does not upgrade.
     pub fn check_kubelet(&self, node: &str, kubelet: &Version) -> Result<(), Obstacle> {
-        let mut hops = self
-            .hops
-            .iter()
-            .filter(|hop| hop.component == Component::Kubernetes);
+        let mut hops = self.hops_of(Component::Kubernetes);
         hops.try_for_each(|hop| check_kubelet(node, kubelet, &hop.from, &hop.to))
     }
 
@@ -260,15 +259,12 @@ fn plan_in_order(cluster: &TalosCluster, machines: &[&TalosMachine]) -> Plan {
     }
     let mut plan = planner.plan;
     for machine in off {
-        let checked = running::kubernetes(machine)
-            .ok()
-            .and_then(|(kubelet, _)| plan.check_kubelet(name(machine), &kubelet).err());
-        unusable = unusable.or(checked.map(|blocker| {
-            obstacle(
-                blocker.reason,
-                format!("{blocker}. Ichor upgrades the Node when you power it on"),
-            )
-        }));
+        if let Ok((kubelet, _)) = running::kubernetes(machine)
+            && let Err(blocker) = plan.check_kubelet(name(machine), &kubelet)
+        {
+            let message = format!("{blocker}. Ichor upgrades the Node when you power it on");
+            unusable.get_or_insert(obstacle(blocker.reason, message));
+        }
     }
     let is_unknown = |blocker: &Obstacle| blocker.reason == Reason::MachineUnknown;
     if let Some(cause) = ichor_rules::mode::unknown_effect(cluster)
@@ -339,33 +335,20 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// The Kubernetes target, unless a machine is ahead of it.
-    fn kubernetes_target(&self) -> Result<Option<Version>, Obstacle> {
-        let Some(target) = self.cluster.target_version(Component::Kubernetes) else {
-            return Ok(None);
-        };
-        let target: Version = target.parse()?;
-        match self.members.iter().rev().max_by_key(|m| &m.kubernetes.1) {
-            Some(newest) if newest.kubernetes.1 > target => {
-                let running = (newest.machine, &newest.kubernetes.1);
-                Err(route::ahead(
-                    self.cluster,
-                    Component::Kubernetes,
-                    running,
-                    &target,
-                ))
-            }
-            _ => Ok(Some(target)),
-        }
-    }
-
     fn kubernetes_route(&self) -> Result<Route, Obstacle> {
-        let Some(target) = self.kubernetes_target()? else {
+        let (cluster, component) = (self.cluster, Component::Kubernetes);
+        let Some(target) = cluster.target_version(component) else {
             return Ok(Route::new());
         };
+        let target: Version = target.parse()?;
+        if let Some(newest) = self.members.iter().rev().max_by_key(|m| &m.kubernetes.1)
+            && newest.kubernetes.1 > target
+        {
+            let running = (newest.machine, &newest.kubernetes.1);
+            return Err(route::ahead(cluster, component, running, &target));
+        }
         let members = self.members.iter();
-        let following =
-            (members.clone()).filter(|m| !keeps_kubelet(self.cluster, m.machine, &target));
+        let following = (members.clone()).filter(|m| !keeps_kubelet(cluster, m.machine, &target));
         let control_planes = members.filter(|m| m.machine.is_control_plane());
         let (Some(lowest), Some(reached)) = (
             following.map(|m| &m.kubernetes.0).min(),
@@ -377,7 +360,7 @@ impl Planner<'_> {
         if *lowest == target && !is_unfinished {
             return Ok(Route::new());
         }
-        let mut route = route::stops(self.cluster, Component::Kubernetes, reached, &target)?;
+        let mut route = route::stops(cluster, component, reached, &target)?;
         // A stop within the current minor version must not lower a kubelet that is ahead.
         route.retain(|stop| {
             stop.minor() > reached.minor() || self.members.iter().all(|m| m.kubernetes.1 <= *stop)
@@ -440,17 +423,14 @@ impl Planner<'_> {
             if member.route.pop_front_if(|next| *next == to).is_none() {
                 continue;
             }
-            let image = self
-                .plan
-                .require(installer(self.cluster, member.machine, &to));
+            let (cluster, machine, plan) = (self.cluster, member.machine, &mut self.plan);
+            let image = plan.require(installer(cluster, machine, &to));
             if let Some(image) = &image {
-                self.plan.require(check_machine(member.machine, image));
-                self.plan
-                    .require(crate::check_planned(self.cluster, member.machine, image));
+                plan.require(check_machine(machine, image));
+                plan.require(crate::check_planned(cluster, machine, image));
             }
-            self.plan
-                .require(etcd::check(member.machine, &member.talos, &to));
-            let (from, is_member) = (member.talos.minor(), member.machine.is_control_plane());
+            plan.require(etcd::check(machine, &member.talos, &to));
+            let (from, is_member) = (member.talos.minor(), machine.is_control_plane());
             match (compatibility::etcd(from), compatibility::etcd(to.minor())) {
                 (Some(old), Some(new)) if is_member && old < new => {
                     point_of_no_return = Some(format!(
@@ -465,9 +445,7 @@ impl Planner<'_> {
             machines.push(PlannedMachine {
                 name: name(member.machine).to_owned(),
                 from: std::mem::replace(&mut member.talos, to.clone()),
-                configured: image
-                    .as_ref()
-                    .and_then(|image| image.difference(member.machine)),
+                configured: image.as_ref().and_then(|image| image.difference(machine)),
                 image: image.map(|installer| installer.image),
             });
         }
@@ -503,12 +481,8 @@ impl Planner<'_> {
         machines: Vec<PlannedMachine>,
         point_of_no_return: Option<String>,
     ) {
-        let from = machines
-            .iter()
-            .map(|m| &m.from)
-            .min()
-            .unwrap_or(&to)
-            .clone();
+        let lowest = machines.iter().map(|m| &m.from).min();
+        let from = lowest.unwrap_or(&to).clone();
         let backup = from.minor() < to.minor() && self.cluster.requires_upgrade_backup();
         self.plan.hops.push(Hop {
             component,

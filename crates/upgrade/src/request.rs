@@ -16,7 +16,7 @@ impl Plan {
     /// Adds the first step to `spec`: the staged reboots, or else `hop`.
     pub fn request(&self, hop: &Hop, machines: &[TalosMachine], spec: &mut TalosOperationSpec) {
         if !self.staged_reboots.is_empty() {
-            let target = named(&self.staged_reboots);
+            let target = named(self.staged_reboots.iter().cloned());
             spec.reboot = Some(RebootOperation { target, mode: None });
             return;
         }
@@ -26,7 +26,7 @@ impl Plan {
             Component::Talos => {
                 upgrade.talos = Some(hop.to.to_string());
                 upgrade.target = (hop.machines.len() < approved)
-                    .then(|| named(hop.machines.iter().map(|m| &m.name)));
+                    .then(|| named(hop.machines.iter().map(|m| m.name.clone())));
             }
             Component::Kubernetes => upgrade.kubernetes = Some(hop.to.to_string()),
         }
@@ -48,9 +48,10 @@ pub fn predecessor(machines: &[TalosMachine], operations: &[TalosOperation]) -> 
     Some(format!("until the configuration of {failed} is reverted"))
 }
 
-fn named<'a>(names: impl IntoIterator<Item = &'a String>) -> MachineTarget {
+/// A target with as many of `names` as one operation can take.
+pub fn named(names: impl IntoIterator<Item = String>) -> MachineTarget {
     MachineTarget {
-        machines: Some(names.into_iter().take(MACHINE_LIMIT).cloned().collect()),
+        machines: Some(names.into_iter().take(MACHINE_LIMIT).collect()),
         ..MachineTarget::default()
     }
 }

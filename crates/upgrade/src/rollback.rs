@@ -1,6 +1,5 @@
 //! Predicts rollbacks from the machines' status.
 
-use crate::obstacle;
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::installation::{Installation, InstallationState};
 use ichor_api::obstacle::Obstacle;
@@ -9,7 +8,7 @@ use ichor_api::{TalosCluster, TalosMachine};
 
 use crate::checks::older_etcd;
 use crate::running::{self, name};
-use crate::{Installer, Version, check_install, extensions, installer};
+use crate::{Installer, Version, check_install, extensions, installer, obstacle};
 
 /// Whether the machine has booted the image of a rollback.
 pub fn is_rolled_back(machine: &TalosMachine) -> bool {
@@ -19,18 +18,11 @@ pub fn is_rolled_back(machine: &TalosMachine) -> bool {
 
 /// The image that would install the running system again.
 pub fn running_image(machine: &TalosMachine) -> Option<String> {
-    let derived = || {
-        Some(
-            Installer::like_running(machine, &running::talos(machine).ok()?)
-                .ok()?
-                .image,
-        )
-    };
-    machine
-        .installer_facts()?
-        .installed_image
-        .clone()
-        .or_else(derived)
+    let installed = machine.installer_facts()?.installed_image.clone();
+    installed.or_else(|| {
+        let version = running::talos(machine).ok()?;
+        Some(Installer::like_running(machine, &version).ok()?.image)
+    })
 }
 
 /// Whether the last installation has failed, and has left the machine on the last image that recovered.

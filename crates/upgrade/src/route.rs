@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::obstacle;
 use ichor_api::conditions::UpgradeReason as Reason;
 use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::Component;
@@ -11,7 +10,7 @@ use ichor_text::shell::Command;
 
 use crate::checks::check_pair;
 use crate::running::{self, name};
-use crate::{Minor, Version, compatibility, needs_install, undo};
+use crate::{Minor, Version, compatibility, needs_install, obstacle, undo};
 
 /// The versions that follow the running one, in order.
 pub(crate) type Route = VecDeque<Version>;

@@ -20,7 +20,8 @@ use serde::Serialize;
 
 use crate::checks::check_minor;
 use crate::rollback::{upgrade_of, upgraded_by};
-use crate::{Installer, Version, needs_install, running};
+use crate::running::{self, parse};
+use crate::{Installer, Version, needs_install};
 
 /// What a user wants undone.
 #[derive(Clone, Copy, Debug)]
@@ -177,10 +178,6 @@ pub fn component(change: &ChangeRecord) -> Option<Component> {
     }
 }
 
-fn parse(version: Option<&String>) -> Option<Version> {
-    version?.parse().ok()
-}
-
 /// The command that undoes the upgrade to `running`, if the cluster records one and the version can be lowered.
 pub(crate) fn command(
     cluster: &TalosCluster,
@@ -198,7 +195,7 @@ pub(crate) fn command(
     // A later operation with the same version changed the schematic, or upgraded a late machine.
     let mut history = cluster.upgrade_history().iter();
     let record = history.find(|record| {
-        record.component == component && parse(record.to.as_ref()).as_ref() == Some(running)
+        record.component == component && parse(record.to.as_deref()).as_ref() == Some(running)
     })?;
     let undo = Command::new("kubectl ichor undo").arg(&record.operation);
     Some(undo.namespace(cluster.metadata.namespace.as_deref().unwrap_or_default()))
@@ -209,10 +206,8 @@ pub fn inferred(machines: &[&TalosMachine]) -> Option<ChangeRecord> {
     let installations = machines.iter().filter_map(|m| Some((m, upgrade_of(m)?)));
     let (machine, last) =
         installations.max_by_key(|(_, own)| Installer::parse(&own.image).version)?;
-    let (id, at) = (
-        &last.operation_uid,
-        machine.metadata.creation_timestamp.clone()?,
-    );
+    let id = &last.operation_uid;
+    let at = machine.metadata.creation_timestamp.clone()?;
     let mut change = ChangeRecord::new(id.clone(), ChangeType::TalosUpgrade, "", "", at);
     change.to = Some(Installer::parse(&last.image).version?.to_string());
     change.result = Some(ChangeResult::Unknown);
@@ -315,7 +310,7 @@ impl<'a> Facts<'a> {
     pub fn reverted(&self, component: Component) -> Option<&'a ChangeRecord> {
         let (target, (_, highest)) = (self.target(component)?, self.range(component)?);
         self.upgrades(component).rfind(|change| {
-            let to = parse(change.to.as_ref());
+            let to = parse(change.to.as_deref());
             change.from != change.to
                 && to.is_some_and(|to| target < to && to <= highest)
                 && self
@@ -491,12 +486,8 @@ impl Facts<'_> {
             .filter(|_| self.target(Component::Talos).is_some());
         let mut after = self.cluster.clone();
         if let Some(installers) = &edit.installers {
-            after
-                .spec
-                .upgrades
-                .get_or_insert_default()
-                .installers
-                .clone_from(installers);
+            let upgrades = after.spec.upgrades.get_or_insert_default();
+            upgrades.installers.clone_from(installers);
         }
         let returning = talos.returns.iter().flat_map(|all| &all.machines);
         for machine in self.members.iter().filter(|m| !is_off(m)) {

@@ -1,16 +1,18 @@
 //! Talos, Kubernetes and etcd versions.
 
-use std::fmt;
 use std::str::FromStr;
 
+use derive_more::Display;
 use serde::{Serialize, Serializer};
 
 /// A complete version. It is parsed with or without a leading `v`, and printed with one.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
+#[display("v{_0}")]
 pub struct Version(semver::Version);
 
 /// A major and a minor number, such as `1.14`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Display)]
+#[display("{_0}.{_1}")]
 pub struct Minor(pub u64, pub u64);
 
 /// Text that is not a complete version.
@@ -41,18 +43,6 @@ impl FromStr for Version {
             .map_err(|_| InvalidVersion(text.to_owned()))?;
         version.build = semver::BuildMetadata::EMPTY;
         Ok(Self(version))
-    }
-}
-
-impl fmt::Display for Version {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "v{}", self.0)
-    }
-}
-
-impl fmt::Display for Minor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.0, self.1)
     }
 }
 

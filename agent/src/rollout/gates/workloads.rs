@@ -2,94 +2,84 @@
 //!
 //! The counts and the start of the wait are in the operation's status, so a restart loses neither.
 
-use ichor_api::conditions::RolloutReason::WorkloadsNotReady;
+use ichor_api::TalosOperation;
 use ichor_api::obstacle::Obstacle;
-use ichor_api::operation::OperationMachine;
+use ichor_api::operation::OperationPhase::Complete;
+use ichor_api::reason::Reason::WorkloadsNotReady;
 use ichor_api::recovery::ExpectedWorkload;
 use ichor_api::rollout::EvictedWorkload;
 use ichor_fleet::requests::WORKLOAD_WAIT;
 use ichor_k8s::reader::ReadError;
 use ichor_rollout::workloads::{Census, Controller, Owner, Phase, Tally};
 use ichor_text::count;
-use jiff::Timestamp;
 
 use crate::probe::workloads::Pods;
+use crate::runtime::context::Context;
+use crate::runtime::time;
+use crate::status::events;
 
 /// Controllers that are known to replace their pods. Others are awaited only while they have a pod
 /// that is not Ready.
 const REPLACING: [&str; 3] = ["ReplicaSet", "StatefulSet", "ReplicationController"];
 
-#[derive(Debug, PartialEq, Eq)]
-pub enum Replacements {
-    Ready,
-    Waiting(Obstacle),
-    /// The rollout continues, with this note in a Warning Event.
-    TimedOut(String),
-}
-
 /// The form of `workload` in the operation's status.
 pub fn evicted(workload: &ExpectedWorkload) -> EvictedWorkload {
-    let Owner {
-        namespace,
-        kind,
-        name,
-    } = workload.into();
     EvictedWorkload {
-        namespace,
-        kind,
-        name,
+        namespace: workload.namespace.clone(),
+        kind: workload.kind.clone(),
+        name: workload.name.clone(),
         ready: workload.ready,
     }
 }
 
 fn owner(workload: &EvictedWorkload) -> Owner {
-    let EvictedWorkload {
-        namespace,
-        kind,
-        name,
-        ..
-    } = workload.clone();
     Owner {
-        namespace,
-        kind,
-        name,
+        namespace: workload.namespace.clone(),
+        kind: workload.kind.clone(),
+        name: workload.name.clone(),
     }
 }
 
-/// Whether the workloads of a finished machine have recovered.
-pub async fn replacements(pods: &Pods, machine: &OperationMachine, now: Timestamp) -> Replacements {
-    let read = async {
-        let before: Vec<_> = (machine.workloads.iter().map(|w| (owner(w), w.ready))).collect();
-        let census = Census::of(before.iter().map(|(owner, _)| owner.clone()));
-        let mut census = pods.count(census).await?;
-        pods.add_controllers(&mut census, before).await?;
-        Ok::<_, ReadError>(census)
-    };
-    let cause = match read.await {
-        Ok(current) => machine
-            .workloads
-            .iter()
-            .find_map(|w| shortfall(w, &current.owners[&owner(w)])),
-        Err(error) => Some(error.to_string()),
-    };
-    let Some(cause) = cause else {
-        return Replacements::Ready;
-    };
-    let (name, minutes) = (&machine.name, WORKLOAD_WAIT.as_mins());
-    if machine
-        .finished_at
-        .as_ref()
-        .is_some_and(|at| now.duration_since(at.0) < WORKLOAD_WAIT)
-    {
-        let message = format!(
-            "waiting up to {minutes} minutes for the pods evicted from {name} to have Ready replacements: {cause}"
-        );
-        Replacements::Waiting(Obstacle::new(WorkloadsNotReady, message))
-    } else {
-        Replacements::TimedOut(format!(
-            "the rollout continues after waiting {minutes} minutes for the pods evicted from {name} to have Ready replacements: {cause}"
-        ))
+/// Checks the workloads that finished machines have evicted, and adds those machines to `recovered`.
+pub async fn await_workloads(
+    ctx: &Context,
+    managed: &kube::Client,
+    operation: &TalosOperation,
+    recovered: &mut Vec<String>,
+) -> Result<(), Obstacle> {
+    for machine in operation.entries() {
+        if machine.phase != Complete || machine.workloads.is_empty() {
+            continue;
+        }
+        let (name, minutes, now) = (&machine.name, WORKLOAD_WAIT.as_mins(), time::now());
+        let found = first_shortfall(&Pods::new(ctx, managed), &machine.workloads).await;
+        if let Some(cause) = found.unwrap_or_else(|error| Some(error.to_string())) {
+            let wait = format!(
+                "{minutes} minutes for the pods evicted from {name} to have Ready replacements: {cause}"
+            );
+            let finished = machine.finished_at.as_ref();
+            if finished.is_some_and(|at| now.duration_since(at.0) < WORKLOAD_WAIT) {
+                let message = format!("waiting up to {wait}");
+                return Err(Obstacle::new(WorkloadsNotReady, message));
+            }
+            let note = format!("the rollout continues after waiting {wait}");
+            events::rollout_warning(ctx, operation, name, WorkloadsNotReady, &note).await;
+        }
+        recovered.push(name.clone());
     }
+    Ok(())
+}
+
+async fn first_shortfall(
+    pods: &Pods,
+    workloads: &[EvictedWorkload],
+) -> Result<Option<String>, ReadError> {
+    let before: Vec<_> = workloads.iter().map(|w| (owner(w), w.ready)).collect();
+    let census = Census::of(workloads.iter().map(owner));
+    let mut census = pods.count(census).await?;
+    pods.add_controllers(&mut census, before).await?;
+    let mut all = workloads.iter();
+    Ok(all.find_map(|w| shortfall(w, &census.owners[&owner(w)])))
 }
 
 fn shortfall(workload: &EvictedWorkload, current: &Tally) -> Option<String> {
@@ -116,6 +106,7 @@ fn shortfall(workload: &EvictedWorkload, current: &Tally) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use jiff::Timestamp;
     use serde_json::json;
 
     use super::*;

@@ -1,4 +1,4 @@
-use ichor_api::operation::OperationPhase;
+use ichor_api::operation::OperationPhase::{self, Complete};
 use serde_json::json;
 
 use super::*;

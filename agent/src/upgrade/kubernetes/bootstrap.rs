@@ -14,7 +14,7 @@ use ichor_text::printable;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{DynamicObject, Patch, PatchParams};
 use kube::core::GroupVersionKind;
-use kube::discovery::{ApiGroup, Scope};
+use kube::discovery::{ApiGroup, ApiResource, Scope};
 use kube::{Api, Client, ResourceExt as _};
 
 use self::object::{Id, foreign_manager, rollout};
@@ -142,7 +142,7 @@ impl Admin {
                     .apply_object(&api, &id, object, manifest.is_builtin)
                     .await;
                 match result.map_err(failed(&id))? {
-                    Some(reason) => applied.report(&id.to_string(), reason),
+                    Some(reason) => applied.report(id, reason),
                     None if is_awaited => applied.workloads.push((api, id)),
                     None => {}
                 }
@@ -151,19 +151,14 @@ impl Admin {
                 return Err(ManifestError::Invalid(manifest.id));
             } else if !is_valid {
                 is_complete = false;
-                applied.report(
-                    &format!("Manifest {}", manifest.id),
-                    UnappliedReason::UserManifest,
-                );
+                let name = format!("Manifest {}", manifest.id);
+                applied.report(name, UnappliedReason::UserManifest);
             }
         }
         if is_complete {
             for id in self.inventory.difference(&seen) {
                 let manager = self.manager_of(id).await.map_err(failed(id))?;
-                applied.report(
-                    &id.to_string(),
-                    manager.unwrap_or(UnappliedReason::Obsolete),
-                );
+                applied.report(id, manager.unwrap_or(UnappliedReason::Obsolete));
             }
         }
         Ok(applied)
@@ -178,12 +173,7 @@ impl Admin {
         let Some((resource, capabilities)) = group.recommended_kind(&id.kind) else {
             return Ok(None);
         };
-        let api: Api<DynamicObject> = match capabilities.scope {
-            Scope::Namespaced => {
-                Api::namespaced_with(self.client.clone(), &id.namespace, &resource)
-            }
-            Scope::Cluster => Api::all_with(self.client.clone(), &resource),
-        };
+        let api = self.api(&resource, id, capabilities.scope);
         let unlabeled = DynamicObject::new(&id.name, &resource);
         let live = api.get_opt(&id.name).await?;
         Ok(live.and_then(|live| foreign_manager(&live, &unlabeled)))
@@ -213,25 +203,24 @@ impl Admin {
         let Some((resource, capabilities)) = self.groups[&key].recommended_kind(&kind.kind) else {
             return Ok(None);
         };
-        let client = self.client.clone();
-        let (api, namespace) = if capabilities.scope == Scope::Namespaced {
-            let namespace = object.namespace().unwrap_or_else(|| "default".to_owned());
-            (
-                Api::namespaced_with(client, &namespace, &resource),
-                namespace,
-            )
-        } else {
-            (Api::all_with(client, &resource), String::new())
+        let namespace = match capabilities.scope {
+            Scope::Namespaced => object.namespace().unwrap_or_else(|| "default".to_owned()),
+            Scope::Cluster => String::new(),
         };
-        Ok(Some((
-            api,
-            Id {
-                namespace,
-                name,
-                group: kind.group,
-                kind: kind.kind,
-            },
-        )))
+        let id = Id {
+            namespace,
+            name,
+            group: kind.group,
+            kind: kind.kind,
+        };
+        Ok(Some((self.api(&resource, &id, capabilities.scope), id)))
+    }
+
+    fn api(&self, resource: &ApiResource, id: &Id, scope: Scope) -> Api<DynamicObject> {
+        match scope {
+            Scope::Namespaced => Api::namespaced_with(self.client.clone(), &id.namespace, resource),
+            Scope::Cluster => Api::all_with(self.client.clone(), resource),
+        }
     }
 
     /// Applies one object, or returns the reason to report.
@@ -276,9 +265,9 @@ impl Admin {
 }
 
 impl Applied {
-    fn report(&mut self, object: &str, reason: UnappliedReason) {
+    fn report(&mut self, object: impl ToString, reason: UnappliedReason) {
         self.unapplied.push(UnappliedManifest {
-            object: printable(object).into_owned(),
+            object: printable(&object.to_string()).into_owned(),
             reason,
         });
     }

@@ -10,14 +10,13 @@ use ichor_rollout::Wait;
 use ichor_rules::deletion::list;
 use ichor_text::count;
 
-use super::{Stop, Upgrade, end};
+use super::{Stop, Upgrade};
 use crate::engine::Outcome;
 use crate::probe::health;
 use crate::procedures::kubernetes::connect;
 use crate::rollout::progress;
 use crate::runtime::failpoint;
-use crate::runtime::time;
-use crate::runtime::time::minutes;
+use crate::runtime::time::{self, minutes};
 use crate::runtime::timers::Timers;
 use crate::status::write;
 use crate::upgrade::kubernetes::bootstrap::{Admin, Applied, ManifestError};
@@ -63,12 +62,9 @@ impl Upgrade<'_> {
         };
         if stalled_for < Some(settings.configuration_boot) {
             *waiting = Some(AppliedManifests(applied, timers));
-            self.report(
-                Running,
-                Reason::ApplyingManifests,
-                &format!("waiting for {workload}"),
-            )
-            .await?;
+            let message = format!("waiting for {workload}");
+            self.report(Running, Reason::ApplyingManifests, &message)
+                .await?;
             return Ok(Outcome::Again);
         }
         let problem = format!(
@@ -80,7 +76,6 @@ impl Upgrade<'_> {
         if self.included().count() < self.machines.len() || self.absent.iter().any(is_down) {
             return self.complete(applied.unapplied, Some(problem)).await;
         }
-        let message = problem;
         // An automatic upgrade needs no consent to finish once the workload has recovered.
         let phase = if self.operation.is_automatic() {
             *waiting = Some(AppliedManifests(applied, timers));
@@ -88,17 +83,13 @@ impl Upgrade<'_> {
         } else {
             Paused
         };
-        Ok(self.report(phase, Reason::ManifestFailed, &message).await?)
+        Ok(self.report(phase, Reason::ManifestFailed, &problem).await?)
     }
 
     async fn apply(&self) -> Result<Applied, Obstacle> {
         let _admitted = self.pass_gates().await?;
-        let managed = self
-            .ctx
-            .credentials
-            .kubernetes(self.cluster)
-            .await
-            .map_err(|error| failed(error.into()))?;
+        let managed = self.ctx.credentials.kubernetes(self.cluster).await;
+        let managed = managed.map_err(|error| failed(error.into()))?;
         let failures = health::failures(&managed, self.cluster).await;
         let change = requests::change(&self.operation, Some(self.cluster), time::now());
         if let Some(failed) = failures
@@ -140,7 +131,7 @@ impl Upgrade<'_> {
                 .kubernetes
                 .get_or_insert_default()
                 .unapplied_manifests = unapplied;
-            end(status, &self.operation, Complete, &sentences.join(". "));
+            progress::end(status, &self.operation, Complete, &sentences.join(". "));
         })
         .await?;
         Ok(Outcome::Done)

@@ -12,9 +12,8 @@ use ichor_api::operation::OperationPhase::Pending;
 use ichor_k8s::DirectReader;
 use ichor_rules::nodes::NodeSummary;
 use ichor_text::{count, printable};
-use ichor_upgrade::check_kubelet;
 use ichor_upgrade::kubernetes::{Component, image_version, removed};
-use ichor_upgrade::{Version, check_kubernetes};
+use ichor_upgrade::{Version, check_kubelet, check_kubernetes};
 use kube::ResourceExt as _;
 
 use super::{Stop, Upgrade};
@@ -23,6 +22,7 @@ use crate::probe::dry_run::{self, Verdict};
 use crate::procedures::kubernetes::{Inspection, connect, pull};
 use crate::runtime::seal::redact;
 use crate::status::events;
+use crate::upgrade::preflight::on_machine;
 
 use crate::upgrade::kubernetes::bootstrap::Admin;
 use ichor_api::reason::Reason;
@@ -68,7 +68,13 @@ impl Upgrade<'_> {
         }
 
         // A retry must not hide the failure.
-        if !self.reports(ImageUnavailable) && !self.reports(PullingImages) {
+        let is_retry = self
+            .operation
+            .status
+            .iter()
+            .flat_map(|s| &s.conditions)
+            .any(|c| c.reason == ImageUnavailable || c.reason == PullingImages);
+        if !is_retry {
             let message = format!(
                 "pulling the images of Kubernetes {} on {}",
                 self.version,
@@ -104,7 +110,9 @@ impl Upgrade<'_> {
             }
             Ok((machine.name_any(), found.images))
         };
-        checked.await.map_err(|why| Self::on_machine(machine, why))
+        checked
+            .await
+            .map_err(|why| on_machine(&machine.name_any(), why))
     }
 
     /// Asks the machine's Talos whether it accepts the `new` configuration.
@@ -133,34 +141,17 @@ impl Upgrade<'_> {
     async fn pull(&self, machine: &TalosMachine, images: &Images) -> Result<(), Obstacle> {
         let pulled = async {
             let (_, talos) = connect(self.ctx, self.cluster, machine).await?;
-            pull(
-                self.ctx,
-                &self.operation,
-                self.rollout.pull(&machine.name_any()),
-                &talos,
-                images,
-                &self.version,
-            )
-            .await
+            let (ctx, slot) = (self.ctx, self.rollout.pull(&machine.name_any()));
+            pull(ctx, &self.operation, slot, &talos, images, &self.version).await
         };
         Box::pin(pulled)
             .await
-            .map_err(|why| Self::on_machine(machine, why))
-    }
-
-    fn on_machine(machine: &TalosMachine, why: Obstacle) -> Obstacle {
-        let name = machine.name_any();
-        Obstacle::new(why.reason, format!("{name}: {}", why.message))
+            .map_err(|why| on_machine(&machine.name_any(), why))
     }
 
     async fn read_nodes(&self) -> Result<Vec<NodeSummary>, Obstacle> {
-        let client = self
-            .ctx
-            .credentials
-            .kubernetes(self.cluster)
-            .await
-            .map_err(Obstacle::preflight)?;
-        DirectReader::new(client)
+        let client = self.ctx.credentials.kubernetes(self.cluster).await;
+        DirectReader::new(client.map_err(Obstacle::preflight)?)
             .select(None, NodeSummary::of)
             .await
             .map_err(Obstacle::preflight)
@@ -168,14 +159,10 @@ impl Upgrade<'_> {
 
     /// An API server that Ichor does not manage would end up older than the kubelets.
     fn check_control_planes(&self, nodes: &[NodeSummary]) -> Result<(), Obstacle> {
-        let unmanaged = nodes.iter().find(|node| {
-            node.is_control_plane
-                && self
-                    .machines
-                    .iter()
-                    .chain(&self.absent)
-                    .all(|m| m.identity().node_name.as_ref() != Some(&node.name))
-        });
+        let machines = self.machines.iter().chain(&self.absent);
+        let managed: Vec<_> = machines.filter_map(|m| m.identity().node_name).collect();
+        let mut control_planes = nodes.iter().filter(|node| node.is_control_plane);
+        let unmanaged = control_planes.find(|node| !managed.contains(&node.name));
         unmanaged.map_or(Ok(()), |node| {
             Err(Obstacle::preflight(format!(
                 "the control plane Node {} has no approved TalosMachine, so it would not be upgraded. Approve its machine, or delete the Node if the machine is gone",
@@ -195,11 +182,8 @@ impl Upgrade<'_> {
             .await
             .map_err(Obstacle::preflight)?;
         for resource in removed::resources(from, &self.version) {
-            if admin
-                .has_objects(resource)
-                .await
-                .map_err(Obstacle::preflight)?
-            {
+            let has_objects = admin.has_objects(resource).await;
+            if has_objects.map_err(Obstacle::preflight)? {
                 let message = format!(
                     "Kubernetes {} cannot read the cluster's {resource}, so they must be deleted first",
                     self.version

@@ -10,17 +10,17 @@ use ichor_api::pin::without_pins;
 use ichor_api::reason::Reason as Cause;
 use ichor_api::upgrade::{Component, UpgradeHold, UpgradeOutcome, UpgradeRequest, UpgradeStatus};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
-use ichor_rollout::stored::is_slow_start;
+use ichor_rollout::stored::{is_slow_start, name_of};
 use ichor_rules::availability::is_off;
 use ichor_rules::deletion::list;
 use ichor_text::count;
 use ichor_upgrade::{Hop, Plan, Version, predecessor, running};
+use itertools::Itertools as _;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
 use super::UpgradeCheck;
-use crate::runtime::time;
-use crate::runtime::time::elapsed;
+use crate::runtime::time::{self, elapsed};
 use crate::upgrade;
 use ichor_rules::membership::may_be_member;
 use sha2::{Digest as _, Sha256};
@@ -85,9 +85,7 @@ impl Facts<'_> {
     }
 
     fn is_pinned(&self, name: &String) -> bool {
-        let mut named = self
-            .members()
-            .filter(|m| m.metadata.name.as_ref() == Some(name));
+        let mut named = self.members().filter(|m| name_of(m) == name);
         named.any(|m| self.cluster.pinned_version(m).is_some())
     }
 
@@ -98,10 +96,7 @@ impl Facts<'_> {
             return;
         }
         let plan = ichor_upgrade::plan(self.cluster, self.machines);
-        let hops = plan
-            .hops
-            .iter()
-            .filter(|hop| hop.component == Component::Talos);
+        let hops = plan.hops_of(Component::Talos);
         let names: BTreeSet<_> = hops
             .flat_map(|hop| &hop.machines)
             .map(|m| &m.name)
@@ -156,7 +151,7 @@ impl Facts<'_> {
             .pins
             .retain(|_| !hold.machines.is_empty());
         let plan = ichor_upgrade::plan(&cluster, self.machines);
-        let mut hops = plan.hops.iter().filter(|hop| hop.component == component);
+        let mut hops = plan.hops_of(component);
         let hop = hops.find(|hop| hop.machines.iter().any(|m| is_held(&m.name)));
         let next = hop.iter().flat_map(|hop| {
             let machines = hop.machines.iter();
@@ -168,11 +163,8 @@ impl Facts<'_> {
             && hold.machines.iter().all(|name| self.is_pinned(name));
         let version = cluster.target_version(component).filter(|_| !is_for_pins);
         let planned = serde_json::json!([version, held]);
-        format!(
-            "{}-{:.16x}",
-            component.key(),
-            Sha256::digest(planned.to_string())
-        )
+        let digest = Sha256::digest(planned.to_string());
+        format!("{}-{digest:.16x}", component.key())
     }
 
     /// Covers what no operation records: `talosctl rollback`, the boot menu and a late fallback.
@@ -217,10 +209,8 @@ impl Facts<'_> {
         {
             (record.outcome, record.finished_at) =
                 (Some(UpgradeOutcome::Canceled), Some(Time(time::now())));
-            let (component, message) = (
-                record.component,
-                format!("TalosOperation {} was deleted", record.operation),
-            );
+            let component = record.component;
+            let message = format!("TalosOperation {} was deleted", record.operation);
             upgrade::hold(
                 status,
                 self.cluster,
@@ -301,13 +291,9 @@ impl Facts<'_> {
             let to = o.upgrade_request().and_then(UpgradeRequest::to);
             let is_current = o.planned_for().is_some_and(|(component, id)| {
                 let current = self.cluster.target_id(component);
-                let is_shared = to.is_some_and(|to| {
-                    let version = self
-                        .cluster
-                        .target_version(component)
-                        .map(str::parse::<Version>);
-                    version == Some(to.parse())
-                });
+                let version = self.cluster.target_version(component);
+                let is_shared =
+                    to.is_some_and(|to| version.map(str::parse::<Version>) == Some(to.parse()));
                 id == current || (is_shared && without_pins(id) == without_pins(&current))
             });
             o.phase() == OperationPhase::Failed && is_current && !o.is_being_deleted()
@@ -327,11 +313,8 @@ impl Facts<'_> {
             return Some((Reason::UpgradeStalled, progress(failed, self.machines).1));
         }
         if let Some(hold) = &status.hold {
-            let held = Component::ALL.into_iter().filter(|c| is_held(hold, *c));
-            let held = held
-                .map(|c| c.to_string())
-                .collect::<Vec<_>>()
-                .join(" and ");
+            let mut held = Component::ALL.into_iter().filter(|c| is_held(hold, *c));
+            let held = held.join(" and ");
             return Some((
                 Reason::of(hold.reason).unwrap_or(Reason::UpgradeCanceled),
                 format!(
@@ -376,8 +359,8 @@ impl Facts<'_> {
                         || self.cluster.upgrade_hold().is_some())
                     && self
                         .cluster
-                        .upgrade_status()
-                        .and_then(|s| s.history.last())
+                        .upgrade_history()
+                        .last()
                         .is_none_or(|r| r.outcome == Some(UpgradeOutcome::Complete))
                     && finished.is_some_and(|at| elapsed(at) < STATUS_LAG)
             })
@@ -394,20 +377,13 @@ impl Facts<'_> {
             .collect();
         let to = hop.to.to_string();
         let prefix = if plan.staged_reboots.is_empty() {
-            format!(
-                "{}-{}",
-                hop.component.key(),
-                to.split('-').next().unwrap_or_default()
-            )
+            let release = to.split('-').next().unwrap_or_default();
+            format!("{}-{release}", hop.component.key())
         } else {
             "upgrade-reboot".to_owned()
         };
-        let mut operation = upgrade::marked(
-            self.cluster,
-            &prefix,
-            &self.cluster.target_id(hop.component),
-            earlier,
-        );
+        let mark = self.cluster.target_id(hop.component);
+        let mut operation = upgrade::marked(self.cluster, &prefix, &mark, earlier);
         // Even an immediate deletion has to leave a hold.
         operation
             .finalizers_mut()
@@ -470,15 +446,7 @@ fn progress(operation: &TalosOperation, machines: &[TalosMachine]) -> (Reason, S
         _ => Reason::Upgrading,
     };
     let message = status.map(|s| s.message.as_str()).filter(|m| !m.is_empty());
-    (
-        reason,
-        format!(
-            "TalosOperation {}: {}",
-            operation.name_any(),
-            obstacle
-                .map(|o| o.message.as_str())
-                .or(message)
-                .unwrap_or("starting")
-        ),
-    )
+    let message = obstacle.map(|o| o.message.as_str()).or(message);
+    let (name, message) = (operation.name_any(), message.unwrap_or("starting"));
+    (reason, format!("TalosOperation {name}: {message}"))
 }

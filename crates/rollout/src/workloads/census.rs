@@ -17,7 +17,8 @@ pub struct Census {
 }
 
 /// The controller of a pod.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{} {namespace}/{}", printable(kind), printable(name))]
 pub struct Owner {
     pub namespace: String,
     pub kind: String,
@@ -160,17 +161,5 @@ impl From<&ExpectedWorkload> for Owner {
             kind: workload.kind.clone(),
             name: workload.name.clone(),
         }
-    }
-}
-
-impl std::fmt::Display for Owner {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "{} {}/{}",
-            printable(&self.kind),
-            self.namespace,
-            printable(&self.name)
-        )
     }
 }

@@ -4,9 +4,9 @@ use ichor_api::history::{ChangeRecord, ChangeResult, ChangeType};
 use ichor_api::upgrade::Component::Kubernetes;
 use ichor_rules::availability::is_off;
 
-use super::{Facts, Part, Refusal, Return, Returning, Stay, StayCause, Subject, parse};
+use super::{Facts, Part, Refusal, Return, Returning, Stay, StayCause, Subject, component};
 use crate::Version;
-use crate::running::{self, name};
+use crate::running::{self, name, parse};
 
 impl<'a> Facts<'a> {
     pub(super) fn kubernetes(&self, subject: Subject<'a>) -> Result<Part, Refusal> {
@@ -26,20 +26,22 @@ impl<'a> Facts<'a> {
             };
         };
         let attempts = self.attempts(change);
-        let to = parse(change.to.as_ref()).ok_or(Refusal::Unrecorded)?;
+        let to = parse(change.to.as_deref()).ok_or(Refusal::Unrecorded)?;
         let has_begun =
             attempts.iter().any(|own| !own.machines.is_empty()) || highest.as_ref() >= Some(&to);
         let reverted = target.filter(|target| *target < to);
         let last = attempts.last().map(|own| &own.id);
-        let mut later = self
-            .upgrades(Kubernetes)
-            .rev()
-            .take_while(|own| Some(&own.id) != last);
-        let later = later.find(|own| own.from != own.to && self.has_kubernetes_of(own));
+        let newest_first = self.changes.iter().rev();
+        let mut since = newest_first.take_while(|own| Some(&own.id) != last);
+        let later = since.clone().find(|later| {
+            component(later) == Some(Kubernetes)
+                && later.from != later.to
+                && self.has_kubernetes_of(later)
+        });
         if let Some(later) = later.filter(|_| reverted.is_none()) {
             return Err(Refusal::Replaced(later.name.clone()));
         }
-        let from = parse(attempts[0].from.as_ref());
+        let from = parse(attempts[0].from.as_deref());
         let from = from.or(lowest.filter(|_| !has_begun));
         let version = reverted.or(from).ok_or(Refusal::Unrecorded)?;
         match version.cmp(&to) {
@@ -47,24 +49,15 @@ impl<'a> Facts<'a> {
             std::cmp::Ordering::Equal => return Err(Refusal::CatchUp),
             std::cmp::Ordering::Less => {}
         }
-        if has_begun
-            && highest
-                .as_ref()
-                .max(Some(&to))
-                .is_some_and(|v| v.minor() > version.minor())
-        {
+        let newest = highest.as_ref().max(Some(&to));
+        if has_begun && newest.is_some_and(|v| v.minor() > version.minor()) {
             return Err(Refusal::KubernetesMinor);
         }
         // The status of a machine has no version of its controllers, and lags behind a restart.
-        let mut later = self
-            .changes
-            .iter()
-            .rev()
-            .take_while(|own| Some(&own.id) != last);
-        let is_returned = later.any(|own| {
+        let is_returned = since.any(|own| {
             own.type_ == ChangeType::KubernetesUpgrade
                 && own.result == Some(ChangeResult::Complete)
-                && parse(own.to.as_ref()).is_some_and(|reached| reached <= version)
+                && parse(own.to.as_deref()).is_some_and(|reached| reached <= version)
         });
         let is_needed = has_begun && (!is_returned || highest.as_ref() > Some(&version));
         let mut part = self.return_kubernetes(version, is_needed);
@@ -74,10 +67,8 @@ impl<'a> Facts<'a> {
 
     /// Whether the change has reached a machine, and some machine still has its version.
     pub(super) fn has_kubernetes_of(&self, change: &ChangeRecord) -> bool {
-        let (to, highest) = (
-            parse(change.to.as_ref()),
-            self.range(Kubernetes).map(|all| all.1),
-        );
+        let to = parse(change.to.as_deref());
+        let highest = self.range(Kubernetes).map(|all| all.1);
         to.is_some() && (to == highest || (change.result.is_none() && !change.machines.is_empty()))
     }
 

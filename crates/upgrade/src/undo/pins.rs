@@ -7,8 +7,8 @@ use ichor_api::upgrade::Component::Talos;
 use ichor_rules::availability::is_off;
 
 use super::talos::{is_returning, newest, previous_version, runs};
-use super::{Facts, Part, Refusal, Subject, parse};
-use crate::running::{self, name};
+use super::{Facts, Part, Refusal, Subject};
+use crate::running::{self, name, parse};
 use crate::{Version, needs_install};
 
 /// Whether a pin selected `machine` before `change`.
@@ -23,7 +23,7 @@ impl<'a> Facts<'a> {
         let Subject::Change(change) = subject else {
             return self.passed_pins().or_else(|| self.withdrawn_pins().map(Ok));
         };
-        let (attempts, to) = (self.attempts(change), parse(change.to.as_ref())?);
+        let (attempts, to) = (self.attempts(change), parse(change.to.as_deref())?);
         let is_concerned = |m: &&TalosMachine| {
             let is_named = |attempt: &ChangeRecord| attempt.machines.iter().any(|n| n == name(m));
             let target = self.cluster.talos_target(m).map(str::parse);
@@ -112,7 +112,7 @@ impl<'a> Facts<'a> {
         }
         let is_reached = |m: &TalosMachine| attempts.iter().any(|attempt| runs(m, attempt));
         let reached = workers.iter().filter(|m| is_reached(m));
-        let version = (undo.and_then(|undo| parse(undo.to.as_ref())))
+        let version = (undo.and_then(|undo| parse(undo.to.as_deref())))
             .or(reached.clone().filter_map(|m| previous_version(m)).max())
             .or(workers.iter().filter_map(|m| running::talos(m).ok()).max())
             .ok_or(Refusal::Unrecorded)?;

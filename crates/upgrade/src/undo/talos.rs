@@ -8,10 +8,10 @@ use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::Component::Talos;
 use ichor_rules::availability::is_off;
 
-use super::{Facts, Part, Refusal, Return, Returning, Stay, StayCause, Subject, parse};
+use super::{Facts, Part, Refusal, Return, Returning, Stay, StayCause, Subject};
 use crate::checks::{check_minor, check_storage, downgrade_command, older_etcd};
 use crate::rollback::{check_boot, destination, is_rolled_back, unbooted, upgrade_of};
-use crate::running::{self, name};
+use crate::running::{self, name, parse};
 use crate::{Installer, Version};
 
 /// Whether the machine runs the image that `change` installed, or may at its next boot.
@@ -79,10 +79,8 @@ impl<'a> Facts<'a> {
             return Ok(part);
         };
         let attempts = self.attempts(change);
-        let (first, to) = (
-            attempts[0],
-            parse(change.to.as_ref()).ok_or(Refusal::Unrecorded)?,
-        );
+        let first = attempts[0];
+        let to = parse(change.to.as_deref()).ok_or(Refusal::Unrecorded)?;
         let is_reached = |m: &TalosMachine| attempts.iter().any(|own| runs(m, own));
         let has_reached_machines = self.members.iter().any(|m| is_reached(m))
             || attempts
@@ -94,8 +92,10 @@ impl<'a> Facts<'a> {
             .filter(|m| is_reached(m))
             .filter_map(|m| previous_version(m));
         // No machine goes below the version that it ran, although a late one may have been older.
-        let returned = self.undo_of(first).and_then(|undo| parse(undo.to.as_ref()));
-        let from = returned.or(previous.max()).or(parse(first.from.as_ref()));
+        let returned = self
+            .undo_of(first)
+            .and_then(|undo| parse(undo.to.as_deref()));
+        let from = returned.or(previous.max()).or(parse(first.from.as_deref()));
         let from = from
             .or_else(|| Some(self.range(Talos)?.0))
             .ok_or(Refusal::Unrecorded)?;
@@ -116,7 +116,15 @@ impl<'a> Facts<'a> {
             // If that upgrade ended early, a rollback returns the remaining machines.
             let is_restoring = later.result.is_none();
             if is_restoring || !self.members.iter().any(|m| is_reached(m)) {
-                return Ok(self.restored(first, from, is_restoring));
+                // The later upgrade takes the change back, so no machine needs a rollback.
+                return Ok(Part {
+                    undoes: Some(first.name.clone()),
+                    version: Some(from),
+                    installers: Some(self.cluster.installers().to_vec()),
+                    has_reached_machines: true,
+                    is_restoring,
+                    ..Part::default()
+                });
             }
         }
         let before = first.before.as_ref();
@@ -124,7 +132,7 @@ impl<'a> Facts<'a> {
         let version = reverted.unwrap_or(from);
         let undone = self
             .upgrades(Talos)
-            .filter(|own| parse(own.to.as_ref()).as_ref() > Some(&version));
+            .filter(|own| parse(own.to.as_deref()).as_ref() > Some(&version));
         let since = undone
             .chain([first])
             .map(|own| &own.started_at)
@@ -193,7 +201,7 @@ impl<'a> Facts<'a> {
         let (reached, others): (Vec<&TalosMachine>, Vec<_>) =
             members.partition(|m| attempts.iter().any(|own| runs(m, own)));
         let was_requested = if let Some(before) = &first.before {
-            parse(before.version.as_ref()).as_ref() == Some(to)
+            parse(before.version.as_deref()).as_ref() == Some(to)
                 && (from < to || before.installers == self.cluster.installers())
         } else {
             let mut earlier = self.upgrades(Talos).take_while(|own| own.id != first.id);
@@ -244,18 +252,6 @@ impl<'a> Facts<'a> {
                 .undo_of(change)
                 .is_none_or(|undo| later.started_at <= undo.started_at)
             && (later.from != later.to || was_requested || reached.all(is_new))
-    }
-
-    /// The plan when a later upgrade takes `change` back, so that no machine needs a rollback.
-    fn restored(&self, change: &ChangeRecord, version: Version, is_restoring: bool) -> Part {
-        Part {
-            undoes: Some(change.name.clone()),
-            version: Some(version),
-            installers: Some(self.cluster.installers().to_vec()),
-            has_reached_machines: true,
-            is_restoring,
-            ..Part::default()
-        }
     }
 
     /// Whether `later` installs the images from before `change`, as after the revert of an edited entry.
@@ -315,7 +311,7 @@ impl<'a> Facts<'a> {
         // A member that is down has an outdated version, or none.
         let healthy = self.members.iter().filter(|m| m.is(READY));
         let storage =
-            healthy.filter_map(|m| parse(m.installer_facts()?.etcd_storage_version.as_ref()));
+            healthy.filter_map(|m| parse(m.installer_facts()?.etcd_storage_version.as_deref()));
         let storage = storage.max();
         let all = || machines.iter().filter_map(|(m, _)| Some((*m, newest(m)?)));
         let is_known = |blocker: &Obstacle| blocker.reason != UpgradeReason::MachineUnknown;
@@ -330,10 +326,8 @@ impl<'a> Facts<'a> {
         if let Some((member, etcd)) =
             converted.and_then(|(m, from)| Some((m, older_etcd(&from, to)?)))
         {
-            return Err(Refusal::EtcdStorage(
-                to.clone(),
-                downgrade_command(member, etcd),
-            ));
+            let downgrade = downgrade_command(member, etcd);
+            return Err(Refusal::EtcdStorage(to.clone(), downgrade));
         }
         first(&mut all().map(|(m, _)| check_boot(m, &self.members, to)))
     }

@@ -1,7 +1,5 @@
 //! Inspects the objects of bootstrap manifests. No I/O.
 
-use std::fmt;
-
 use ichor_api::kubernetes::UnappliedReason;
 use ichor_gitops::tracking::TRACKING_ID;
 use kube::ResourceExt as _;
@@ -9,7 +7,8 @@ use kube::api::DynamicObject;
 
 use super::{INVENTORY, OWNING_INVENTORY};
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{kind} {namespace}{}{name}", if namespace.is_empty() { "" } else { "/" })]
 pub struct Id {
     pub namespace: String,
     pub name: String,
@@ -29,17 +28,6 @@ impl Id {
             group: group.to_owned(),
             kind: kind.to_owned(),
         })
-    }
-}
-
-impl fmt::Display for Id {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let separator = if self.namespace.is_empty() { "" } else { "/" };
-        write!(
-            f,
-            "{} {}{separator}{}",
-            self.kind, self.namespace, self.name
-        )
     }
 }
 
