@@ -72,12 +72,13 @@ pub enum DrainError {
         after: Duration,
     },
     /// Every attempt to update the Node conflicted with another write.
-    #[error("failed to {what}: {tries} attempts conflicted with other updates to the Node")]
+    #[error(
+        "failed to {what}: {} attempts conflicted with other updates to the Node",
+        cordon::TRIES
+    )]
     Contended {
         /// The attempted action.
         what: String,
-        /// The number of attempts.
-        tries: u32,
     },
 }
 

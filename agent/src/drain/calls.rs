@@ -4,10 +4,11 @@ use ichor_k8s::reader::SMALL_PAGE;
 use ichor_rules::drain::budgets_of;
 use std::time::Duration;
 
+use itertools::Itertools as _;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{Api, ListParams};
-use kube::{Client, Resource};
+use kube::{Client, Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 
 use super::{DrainError, DrainLimits};
@@ -103,9 +104,7 @@ pub async fn pods_on(
         },
     )
     .await?;
-    pods.sort_by(|a, b| {
-        (&a.metadata.namespace, &a.metadata.name).cmp(&(&b.metadata.namespace, &b.metadata.name))
-    });
+    pods.sort_by_cached_key(|pod| (pod.namespace(), pod.name_any()));
     Ok((pods, version))
 }
 
@@ -115,15 +114,13 @@ pub(super) async fn budgets(
     pods: &[&Pod],
     limit: Duration,
 ) -> Result<Vec<PodDisruptionBudget>, DrainError> {
-    let first = pods
-        .first()
-        .and_then(|pod| pod.metadata.namespace.as_deref());
-    let namespace = first.filter(|_| {
-        pods.iter()
-            .all(|pod| pod.metadata.namespace.as_deref() == first)
-    });
-    let api: Api<PodDisruptionBudget> = match namespace {
-        Some(namespace) => Api::namespaced(client.clone(), namespace),
+    let namespace = pods
+        .iter()
+        .map(|pod| pod.namespace())
+        .all_equal_value()
+        .ok();
+    let api: Api<PodDisruptionBudget> = match namespace.flatten() {
+        Some(namespace) => Api::namespaced(client.clone(), &namespace),
         None => Api::all(client.clone()),
     };
     let mut keep = |budget| {
@@ -138,8 +135,6 @@ pub(super) async fn budgets(
         &mut keep,
     )
     .await?;
-    budgets.sort_by(|a, b| {
-        (&a.metadata.namespace, &a.metadata.name).cmp(&(&b.metadata.namespace, &b.metadata.name))
-    });
+    budgets.sort_by_cached_key(|budget| (budget.namespace(), budget.name_any()));
     Ok(budgets)
 }

@@ -18,11 +18,7 @@ use crate::runtime::requests::patch_params;
 
 /// The number of attempts to patch a Node. The kubelet writes the Node's status every few seconds,
 /// so conflicts are normal.
-const TRIES: u32 = 8;
-
-fn mark(node: &Node) -> Option<&str> {
-    node.annotations().get(CORDONED_BY).map(String::as_str)
-}
+pub(super) const TRIES: u32 = 8;
 
 /// Cordons the Node and annotates it with `operation_uid`. A Node that is already cordoned, by
 /// someone else or by an earlier pass, is left unchanged. Returns the Node, or `None` if it does
@@ -56,10 +52,7 @@ pub(super) async fn ensure(
             return Ok(Some(found));
         }
     }
-    Err(DrainError::Contended {
-        what: what(),
-        tries: TRIES,
-    })
+    Err(DrainError::Contended { what: what() })
 }
 
 /// Removes Ichor's conditions and the cordon of `operation_uid` from the Node. A Node without this
@@ -79,7 +72,7 @@ pub async fn uncordon(
             return Ok(());
         };
         let found = publish(client, found, None, limit).await;
-        if mark(&found) != Some(operation_uid) {
+        if found.annotations().get(CORDONED_BY).map(String::as_str) != Some(operation_uid) {
             return Ok(());
         }
         let mut patch = json!({
@@ -98,10 +91,7 @@ pub async fn uncordon(
             Err(error) => return Err(error),
         }
     }
-    Err(DrainError::Contended {
-        what: what(),
-        tries: TRIES,
-    })
+    Err(DrainError::Contended { what: what() })
 }
 
 /// Patches the Node. Returns `false` if it has changed since it was read.
@@ -115,8 +105,7 @@ async fn patched(
     let nodes: Api<Node> = Api::all(client.clone());
     let params = patch_params();
     let patch = Patch::Merge(patch);
-    let call = nodes.patch_metadata(name, &params, &patch);
-    match bounded(what, limit, call).await {
+    match bounded(what, limit, nodes.patch_metadata(name, &params, &patch)).await {
         Ok(_) => Ok(true),
         Err(DrainError::Api { source, .. }) if is_conflict(&source) => Ok(false),
         Err(error) => Err(error),

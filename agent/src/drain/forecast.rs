@@ -29,6 +29,7 @@ pub async fn lasting_blocker(
     // An undo or a repair may be the fix for a pod that is not Ready, so its budget does not count.
     let only_ready = is_undo || node_ready != Some(true);
     let (policy, limits) = (DrainPolicy::new(options)?, DrainLimits::default());
+    let reader = DirectReader::new(client.clone());
     let (pods, _) = pods_on(client, node, limits.read).await?;
     let budgets = budgets(client, &Vec::from_iter(&pods), limits.read).await?;
     for pod in pods
@@ -40,8 +41,7 @@ pub async fn lasting_blocker(
             .spec
             .as_ref()
             .and_then(|spec| spec.restart_policy.as_ref());
-        let immovable = match kubevirt::why_immovable(&DirectReader::new(client.clone()), pod).await
-        {
+        let immovable = match kubevirt::why_immovable(&reader, pod).await {
             // Without permission to check, the drain is tried.
             Err(error) if error.is_forbidden() => None,
             cause => cause?.filter(|_| node_ready == Some(true)),
@@ -71,7 +71,7 @@ pub async fn lasting_blocker(
                     list(&api, "pods", ListParams::default(), limits.read, &mut keep).await?;
                 // A webhook that denies the eviction may move the pod itself.
                 if !(outlasts_cordon(pod, budget, &others)
-                    || guards_last_replica(client, pod, node).await?)
+                    || guards_last_replica(&reader, pod, node).await?)
                     || !matches!(
                         dry_run(client, pod, limits.evict).await,
                         Answer::Budget { .. }
@@ -100,16 +100,15 @@ pub async fn lasting_blocker(
 }
 
 /// Whether Longhorn keeps `pod` for a volume's last replica. Without permission to check, the drain is tried.
-async fn guards_last_replica(client: &Client, pod: &Pod, node: &str) -> Result<bool, DrainError> {
+async fn guards_last_replica(
+    reader: &DirectReader,
+    pod: &Pod,
+    node: &str,
+) -> Result<bool, DrainError> {
     if Operator::of(pod) != Some(Operator::Longhorn) {
         return Ok(false);
     }
-    match Box::pin(ichor_storage::drain_blockers(
-        &DirectReader::new(client.clone()),
-        node,
-    ))
-    .await
-    {
+    match Box::pin(ichor_storage::drain_blockers(reader, node)).await {
         Err(error) if error.is_forbidden() => Ok(false),
         volumes => Ok(!volumes?.is_empty()),
     }

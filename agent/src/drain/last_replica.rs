@@ -31,12 +31,8 @@ pub(super) async fn kept(
         .iter()
         .filter(|pod| is_serving(pod) && budgets_of(pod, budgets).is_empty())
         .filter_map(|pod| {
-            Some((
-                &controller(pod)
-                    .filter(|owner| owner.kind == "ReplicaSet")?
-                    .uid,
-                *pod,
-            ))
+            let set = controller(pod).filter(|owner| owner.kind == "ReplicaSet")?;
+            Some((&set.uid, *pod))
         })
         .collect();
     let mut draining = BTreeMap::from([(request.node.to_owned(), true)]);
@@ -106,11 +102,8 @@ fn last<'p>(replicas: &'p [Pod], request: &DrainRequest<'_>) -> Option<&'p Pod> 
     let is_unschedulable =
         |pod: &Pod| pod_condition(pod, "PodScheduled").is_some_and(|c| c.status == "False");
     let counts = |pod: &&Pod| {
-        let changed = pod
-            .metadata
-            .deletion_timestamp
-            .as_ref()
-            .or(pod.metadata.creation_timestamp.as_ref());
+        let deleted = pod.metadata.deletion_timestamp.as_ref();
+        let changed = deleted.or(pod.metadata.creation_timestamp.as_ref());
         is_serving(pod)
             || changed.is_some_and(|at| at.0 + request.limits.replacement_wait > request.now)
     };

@@ -10,6 +10,7 @@ use ichor_rules::drain::{
     Disposition, DrainContext, DrainPolicy, blocked_by, budgets_of, classify, cordoned_at,
     has_returned, is_agent_pod, is_ready,
 };
+use itertools::Itertools as _;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::jiff::Timestamp;
@@ -20,7 +21,7 @@ use super::calls::{bounded, budgets, pods_on};
 use super::conditions::publish;
 use super::evict::Answer;
 use super::report::{Left, came_back, is_late, sentence, status};
-use super::wave::{Sent, send};
+use super::wave::send;
 use super::{
     AgentPod, DrainError, DrainLimits, DrainOutcome, DrainPass, DrainRequest, Held, cordon,
     last_replica, returned,
@@ -99,7 +100,12 @@ impl<'p> Scene<'p> {
         if others.any(|(_, disposition)| *disposition != Disposition::Terminating) {
             return Vec::new();
         }
-        self.agents.iter().map(|pod| AgentPod::of(pod)).collect()
+        let agent = |pod: &&Pod| AgentPod {
+            namespace: pod.namespace().unwrap_or_default(),
+            name: pod.name_any(),
+            uid: pod.uid().unwrap_or_default(),
+        };
+        self.agents.iter().map(agent).collect()
     }
 
     fn refuses(&self) -> bool {
@@ -140,7 +146,7 @@ impl<'p> Scene<'p> {
     /// The remaining pods, each with its reason.
     fn left(
         &self,
-        sent: &HashMap<String, Sent>,
+        sent: &HashMap<String, Answer>,
         budgets: &[PodDisruptionBudget],
         request: &DrainRequest<'_>,
     ) -> Vec<Left<'p>> {
@@ -149,15 +155,13 @@ impl<'p> Scene<'p> {
             .must_go
             .iter()
             .map(|(pod, disposition)| match disposition {
-                Disposition::Refuse(reason) => Left::refused(pod, *reason),
+                Disposition::Refuse(reason) => Left::new(pod, (*reason).into(), reason.explain()),
                 Disposition::Terminating => Left::terminating(pod, request.now),
                 _ if refuses => Left::held_back(pod),
-                _ => Left::unevicted(
-                    pod,
-                    pod.uid().and_then(|uid| sent.get(&uid)),
-                    budgets,
-                    request,
-                ),
+                _ => {
+                    let answer = pod.uid().and_then(|uid| sent.get(&uid));
+                    Left::unevicted(pod, answer.unwrap_or(&Answer::NotYet), budgets, request)
+                }
             })
             .collect();
         left.extend(self.agents.iter().map(|pod| Left::agent(pod)));
@@ -195,12 +199,8 @@ pub(super) async fn run(
     let mut known = Vec::new();
     let mut went = false;
     let mut kept = BTreeSet::new();
-    let mut to_evict = if first.refuses() {
-        Vec::new()
-    } else {
-        first.to_evict(request)
-    };
-    if !to_evict.is_empty() {
+    let mut to_evict = first.to_evict(request);
+    if !first.refuses() && !to_evict.is_empty() {
         known = budgets(client, &to_evict, limits.read).await?;
         kept = last_replica::kept(client, &to_evict, &known, request).await?;
         to_evict.retain(|pod| pod.uid().is_none_or(|uid| !kept.contains(&uid)));
@@ -218,7 +218,7 @@ pub(super) async fn run(
         }
         went = answers
             .iter()
-            .any(|a| matches!(a, Sent::Answered(Answer::Admitted | Answer::Gone)));
+            .any(|a| matches!(a, Answer::Admitted | Answer::Gone));
         if has_stale_numbers(&to_evict, &answers, &known) {
             known = budgets(client, &to_evict, limits.read).await?;
         }
@@ -226,7 +226,7 @@ pub(super) async fn run(
             .iter()
             .filter_map(|p| p.uid())
             .zip(answers)
-            .chain(kept.iter().map(|uid| (uid.clone(), Sent::LastReplica)))
+            .chain(kept.iter().map(|uid| (uid.clone(), Answer::LastReplica)))
             .collect();
     }
     if went {
@@ -235,11 +235,7 @@ pub(super) async fn run(
     if request.leaves_unready {
         pods.retain(|pod| {
             let answer = pod.uid().and_then(|uid| sent.get(&uid));
-            is_ready(pod)
-                || !matches!(
-                    answer,
-                    Some(Sent::SameBudget(_) | Sent::Answered(Answer::Budget { .. }))
-                )
+            is_ready(pod) || !matches!(answer, Some(Answer::Budget { .. }))
         });
     }
 
@@ -262,10 +258,7 @@ pub(super) async fn run(
     });
     let message = || {
         let sentence = sentence(request.node, status.total, &left);
-        came_back
-            .iter()
-            .chain(&no_node)
-            .fold(sentence, |all, more| format!("{all}. {more}"))
+        itertools::chain!([&sentence], &came_back, &no_node).join(". ")
     };
     // Evicting pods that their controller puts back on the Node is no progress.
     let is_futile = went
@@ -275,7 +268,12 @@ pub(super) async fn run(
             .iter()
             .all(|(pod, _)| is_late(pod, &status, cordoned_at));
     // Pods that wait behind failing evictions are no progress either.
-    let has_failure = sent.values().any(Sent::is_failure);
+    let has_failure = sent.values().any(|a| {
+        matches!(
+            a,
+            Answer::Failed(_) | Answer::Throttled(_) | Answer::Denied(_)
+        )
+    });
     let moves = |l: &Left<'_>| {
         l.moves && l.reason != Reason::Agent && !(has_failure && l.reason == Reason::Waiting)
     };
@@ -340,26 +338,14 @@ fn again(outcome: &DrainOutcome, left: &[Left<'_>], went: bool, limits: &DrainLi
 
 /// Whether a PodDisruptionBudget refused although its listed status allowed the eviction: other
 /// pods used the allowance, or it is new. A report with that status would contradict itself.
-fn has_stale_numbers(pods: &[&Pod], sent: &[Sent], known: &[PodDisruptionBudget]) -> bool {
+fn has_stale_numbers(pods: &[&Pod], sent: &[Answer], known: &[PodDisruptionBudget]) -> bool {
     pods.iter().zip(sent).any(|(pod, sent)| {
-        let refused = matches!(
-            sent,
-            Sent::SameBudget(_) | Sent::Answered(Answer::Budget { .. } | Answer::SeveralBudgets)
-        );
         let covering = budgets_of(pod, known);
+        let refused = matches!(sent, Answer::Budget { .. })
+            || (*sent == Answer::SeveralBudgets && covering.len() < 2);
         let listed = covering.first().map(|b| blocked_by(b).allowed);
         refused && listed.is_none_or(|allowed| allowed > 0)
     })
-}
-
-impl AgentPod {
-    fn of(pod: &Pod) -> Self {
-        Self {
-            namespace: pod.metadata.namespace.clone().unwrap_or_default(),
-            name: pod.metadata.name.clone().unwrap_or_default(),
-            uid: pod.metadata.uid.clone().unwrap_or_default(),
-        }
-    }
 }
 
 /// Deletes an agent pod instead of evicting it, because its PodDisruptionBudget would protect the

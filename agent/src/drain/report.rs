@@ -7,17 +7,18 @@ use ichor_api::machine::{BudgetStatus, DrainPodStatus, DrainStatus};
 use ichor_api::migration::RULES_VERSION;
 use ichor_api::reason::Reason;
 use ichor_rules::drain::{
-    Operator, RefuseReason, blocked_by, budgets_of, controller, explain_for, has_returned, pod_name,
+    Operator, blocked_by, budgets_of, controller, explain_for, has_returned, pod_name,
 };
 use ichor_text::{abridged, printable};
+use itertools::Itertools as _;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use kube::ResourceExt as _;
 
 use super::DrainRequest;
 use super::evict::Answer;
-use super::wave::Sent;
 
 /// The most pods that `status.drain` lists.
 const LISTED: usize = 20;
@@ -47,7 +48,7 @@ pub(super) struct Left<'p> {
 }
 
 impl<'p> Left<'p> {
-    fn new(pod: &'p Pod, reason: Reason, why: impl Into<String>) -> Self {
+    pub(super) fn new(pod: &'p Pod, reason: Reason, why: impl Into<String>) -> Self {
         Self {
             pod,
             reason,
@@ -60,11 +61,6 @@ impl<'p> Left<'p> {
     fn set_progressing(mut self) -> Self {
         self.moves = true;
         self
-    }
-
-    /// A pod that stops the drain.
-    pub(super) fn refused(pod: &'p Pod, reason: RefuseReason) -> Self {
-        Self::new(pod, reason.into(), reason.explain())
     }
 
     /// A pod that is not evicted because another pod stops the drain.
@@ -96,74 +92,65 @@ impl<'p> Left<'p> {
         let grace = pod.metadata.deletion_grace_period_seconds.unwrap_or(0);
         let overdue = now.duration_since(ends) > OVERDUE;
         let finalizers = pod.metadata.finalizers.as_deref().unwrap_or_default();
-        let left = if !finalizers.is_empty() {
-            Self::new(
-                pod,
-                Reason::Finalizer,
-                format!(
-                    "terminating, but waiting for its finalizers ({}). Check the controllers that own them",
-                    finalizers.join(", ")
-                ),
-            )
+        let (reason, why) = if !finalizers.is_empty() {
+            let why = format!(
+                "terminating, but waiting for its finalizers ({}). Check the controllers that own them",
+                finalizers.join(", ")
+            );
+            (Reason::Finalizer, why)
         } else if overdue {
-            Self::new(
-                pod,
-                Reason::Terminating,
-                format!(
-                    "still terminating after its grace period ended at {ends}. Check the kubelet on this Node"
-                ),
-            )
+            let why = format!(
+                "still terminating after its grace period ended at {ends}. Check the kubelet on this Node"
+            );
+            (Reason::Terminating, why)
         } else {
             let reason = if grace > LONG_GRACE {
                 Reason::GracePeriod
             } else {
                 Reason::Terminating
             };
-            Self::new(
-                pod,
-                reason,
-                format!("terminating; its {grace} s grace period ends at {ends}"),
-            )
+            let why = format!("terminating; its {grace} s grace period ends at {ends}");
+            (reason, why)
         };
-        if overdue {
-            left
-        } else {
-            left.set_progressing()
+        Self {
+            moves: !overdue,
+            ..Self::new(pod, reason, why)
         }
     }
 
     /// A pod that remains after its eviction failed or was not sent.
     pub(super) fn unevicted(
         pod: &'p Pod,
-        sent: Option<&Sent>,
+        answer: &Answer,
         budgets: &[PodDisruptionBudget],
         request: &DrainRequest<'_>,
     ) -> Self {
-        match sent {
-            None | Some(Sent::NotYet | Sent::Answered(Answer::Admitted | Answer::Gone)) => {
+        match answer {
+            Answer::NotYet | Answer::Admitted | Answer::Gone => {
                 Self::new(pod, Reason::Waiting, "queued for eviction").set_progressing()
             }
-            Some(Sent::LastReplica) => {
+            Answer::LastReplica => {
                 let why = "the last Ready pod of its ReplicaSet, kept for up to a minute until a replacement is Ready";
                 Self::new(pod, Reason::LastReplica, why).set_progressing()
             }
-            Some(Sent::SeveralBudgets(names)) => Self::several_budgets(pod, names),
-            Some(Sent::SameBudget(text) | Sent::Answered(Answer::Budget { text, .. })) => {
-                Self::budget(pod, text, budgets, request)
-            }
-            Some(Sent::Answered(Answer::SeveralBudgets)) => {
-                let names: Vec<_> = budgets_of(pod, budgets)
+            Answer::Budget { text, .. } => Self::budget(pod, text, budgets, request),
+            Answer::SeveralBudgets => {
+                let namespace = pod.namespace().unwrap_or_default();
+                let names = budgets_of(pod, budgets)
                     .iter()
-                    .filter_map(|b| b.metadata.name.clone())
-                    .collect();
-                Self::several_budgets(pod, &names)
+                    .map(|budget| format!("{namespace}/{}", budget.name_any()))
+                    .join(", ");
+                let why = format!(
+                    "cannot be evicted while more than one PodDisruptionBudget ({names}) selects the pod. Delete or narrow all but one"
+                );
+                Self::new(pod, Reason::SeveralBudgets, why)
             }
-            Some(Sent::Answered(Answer::Throttled(text))) => Self::new(
+            Answer::Throttled(text) => Self::new(
                 pod,
                 Reason::Throttled,
                 format!("the API server throttled the eviction, which will be retried: {text}"),
             ),
-            Some(Sent::Answered(Answer::Denied(text))) => Self {
+            Answer::Denied(text) => Self {
                 moves: Operator::of(pod) == Some(Operator::KubeVirt)
                     && request.elapsed < request.limits.operator_wait,
                 ..Self::new(
@@ -172,28 +159,15 @@ impl<'p> Left<'p> {
                     format!("the eviction was denied, and will be retried: {text}"),
                 )
             },
-            Some(Sent::Answered(Answer::NamespaceTerminating)) => Self::new(
+            Answer::NamespaceTerminating => Self::new(
                 pod,
                 Reason::NamespaceTerminating,
                 "waiting for Kubernetes to delete the pod, because its namespace is terminating",
             ),
-            Some(Sent::Answered(Answer::Failed(text))) => {
+            Answer::Failed(text) => {
                 Self::new(pod, Reason::Error, format!("eviction failed: {text}"))
             }
         }
-    }
-
-    fn several_budgets(pod: &'p Pod, names: &[String]) -> Self {
-        let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-        let names: Vec<_> = names.iter().map(|n| format!("{namespace}/{n}")).collect();
-        Self::new(
-            pod,
-            Reason::SeveralBudgets,
-            format!(
-                "cannot be evicted while more than one PodDisruptionBudget ({}) selects the pod. Delete or narrow all but one",
-                names.join(", ")
-            ),
-        )
     }
 
     fn budget(
@@ -218,13 +192,9 @@ impl<'p> Left<'p> {
             );
         }
         // Rook allows a host's other OSDs to stop after it has seen the first one go down.
-        let is_rook = ichor_rules::drain::is_rook(pod)
-            || budget
-                .metadata
-                .owner_references
-                .iter()
-                .flatten()
-                .any(|owner| owner.kind == "CephCluster");
+        let mut owners = budget.owner_references().iter();
+        let is_rook =
+            ichor_rules::drain::is_rook(pod) || owners.any(|owner| owner.kind == "CephCluster");
         Self {
             budget: Some(numbers),
             moves: (is_rook || Operator::of(pod).is_some())
@@ -252,22 +222,19 @@ pub(super) fn status(request: &DrainRequest<'_>, before: usize, left: &[Left<'_>
         .iter()
         .filter_map(|p| Some(((p.namespace.as_str(), p.name.as_str()), p.since.as_ref()?)))
         .collect();
-    let mut listed: Vec<&Left<'_>> = left.iter().collect();
     // List the pods that need attention first.
-    listed.sort_by_key(|l| l.moves);
-    let pods = listed
-        .into_iter()
+    let pods = left
+        .iter()
+        .sorted_by_key(|l| l.moves)
         .take(LISTED)
         .map(|l| {
             let namespace = l.pod.metadata.namespace.clone().unwrap_or_default();
             let name = l.pod.metadata.name.clone().unwrap_or_default();
             let known = since.get(&(namespace.as_str(), name.as_str())).copied();
+            // The wait for a newly listed pod began at its creation or the drain's start.
+            let first_seen = l.pod.creation_timestamp().max(Some(started_at.clone()));
             DrainPodStatus {
-                since: Some(
-                    known
-                        .cloned()
-                        .unwrap_or_else(|| first_seen(l.pod, &started_at)),
-                ),
+                since: known.cloned().or(first_seen),
                 reason: l.reason,
                 budget: l.budget.clone(),
                 message: format!("{namespace}/{name}: {}", l.why),
@@ -321,15 +288,6 @@ pub(super) fn is_late(pod: &Pod, status: &DrainStatus, cordoned_at: Option<Times
     let times = created.as_ref().zip(started.as_ref());
     times.is_some_and(|(created, started)| created.0.duration_since(started.0) > SKEW)
         || cordoned_at.is_some_and(|at| has_returned(pod, at))
-}
-
-/// When the wait for a newly listed pod began: at its creation or the drain's start, whichever is
-/// later.
-fn first_seen(pod: &Pod, started_at: &Time) -> Time {
-    match &pod.metadata.creation_timestamp {
-        Some(created) if created.0 > started_at.0 => created.clone(),
-        _ => started_at.clone(),
-    }
 }
 
 /// Summarizes `left` with one sentence per reason: pod names, cause and the number omitted.

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use ichor_api::common::DrainOptions;
 use ichor_rules::drain::{Disposition, DrainContext, DrainPolicy, SkipReason, claims_of, classify};
+use itertools::Itertools as _;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::Client;
-use kube::api::Api;
-use kube::api::ListParams;
+use kube::api::{Api, ListParams};
 
 use super::calls::{bounded, list, pods_on};
 use super::{DrainError, DrainLimits};
@@ -22,7 +22,7 @@ pub async fn volume_attachments(
     limits: &DrainLimits,
 ) -> Result<Vec<String>, DrainError> {
     let policy = DrainPolicy::new(options)?;
-    let (mut here, _) = list::<VolumeAttachment>(
+    let (here, _) = list::<VolumeAttachment>(
         &Api::all(client.clone()),
         "VolumeAttachments",
         ListParams::default(),
@@ -34,16 +34,11 @@ pub async fn volume_attachments(
         return Ok(Vec::new());
     }
     let kept = kept_volumes(client, node, &policy, limits).await?;
-    here.retain(|a| {
-        a.spec
-            .source
-            .persistent_volume_name
-            .as_ref()
-            .is_none_or(|volume| !kept.contains(volume))
+    let detaching = here.into_iter().filter(|attachment| {
+        let volume = attachment.spec.source.persistent_volume_name.as_ref();
+        volume.is_none_or(|volume| !kept.contains(volume))
     });
-    let mut names: Vec<_> = here.into_iter().filter_map(|a| a.metadata.name).collect();
-    names.sort();
-    Ok(names)
+    Ok(detaching.filter_map(|a| a.metadata.name).sorted().collect())
 }
 
 /// The PersistentVolumes of pods that the drain skips.

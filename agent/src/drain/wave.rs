@@ -10,59 +10,22 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{self, StreamExt as _};
-use ichor_rules::drain::{Forecast, forecast, is_ready};
+use ichor_rules::drain::{Forecast, blocked_by, forecast, is_ready};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::Client;
+use kube::{Client, ResourceExt as _};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::DrainLimits;
-use super::Held;
 use super::concurrency::run_adaptively;
 use super::evict::{Answer, evict};
-
-/// The result for one pod in a wave of evictions.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Sent {
-    /// The eviction was sent, with this result.
-    Answered(Answer),
-    /// Not sent: the same PodDisruptionBudget just refused another pod.
-    SameBudget(String),
-    /// Not sent: the API server would return an error. Holds the PodDisruptionBudget names.
-    SeveralBudgets(Vec<String>),
-    /// Not sent: the pass ran out of time, or the lock was lost.
-    NotYet,
-    /// Not sent: the pod is the last Ready one of its ReplicaSet.
-    LastReplica,
-}
-
-impl Sent {
-    /// Whether the eviction failed for a cause other than a PodDisruptionBudget.
-    pub(super) fn is_failure(&self) -> bool {
-        matches!(
-            self,
-            Self::Answered(Answer::Failed(_) | Answer::Throttled(_) | Answer::Denied(_))
-        )
-    }
-}
-
-/// The namespace and name of a PodDisruptionBudget.
-type BudgetKey = (String, String);
-
-fn key(budget: &PodDisruptionBudget) -> BudgetKey {
-    (
-        budget.metadata.namespace.clone().unwrap_or_default(),
-        budget.metadata.name.clone().unwrap_or_default(),
-    )
-}
+use super::{DrainLimits, Held};
 
 /// Pods that share one concurrency limit.
+#[derive(Default)]
 struct Group<'p> {
     pods: Vec<(usize, &'p Pod)>,
     limit: usize,
-    /// Whether a refusal of one pod applies to all.
-    shared: bool,
 }
 
 /// Evicts `pods`, in order within each group. The results are in the order of `pods`.
@@ -73,31 +36,27 @@ pub(super) async fn send(
     budgets: &[PodDisruptionBudget],
     grace_period_seconds: Option<i64>,
     limits: &DrainLimits,
-) -> Vec<Sent> {
-    let mut sent: Vec<Sent> = vec![Sent::NotYet; pods.len()];
-    let mut free = Group {
-        pods: Vec::new(),
-        limit: limits.unbudgeted.max(1),
-        shared: false,
-    };
-    let mut budgeted: BTreeMap<BudgetKey, Group<'_>> = BTreeMap::new();
-    for (index, pod) in pods.iter().enumerate() {
-        match forecast(pod, budgets) {
-            Forecast::Free => free.pods.push((index, pod)),
-            Forecast::SeveralBudgets(found) => {
-                sent[index] = Sent::SeveralBudgets(found.iter().map(|b| key(b).1).collect());
+) -> Vec<Answer> {
+    let mut sent = vec![Answer::NotYet; pods.len()];
+    let mut groups: BTreeMap<_, Group<'_>> = BTreeMap::new();
+    for (index, &pod) in pods.iter().enumerate() {
+        let (budget, limit) = match forecast(pod, budgets) {
+            Forecast::Free => (None, limits.unbudgeted),
+            // Not sent, because the API server would return this error.
+            Forecast::SeveralBudgets(_) => {
+                sent[index] = Answer::SeveralBudgets;
+                continue;
             }
             Forecast::Allowed(budget) => {
-                let allowed = budget.status.as_ref().map_or(1, |s| s.disruptions_allowed);
-                let allowed = usize::try_from(allowed).unwrap_or(1).max(1);
-                let group = budgeted.entry(key(budget)).or_insert_with(Group::one);
-                group.join(index, pod, limits.per_budget.min(allowed));
+                let allowed = usize::try_from(blocked_by(budget).allowed).unwrap_or(1);
+                (Some(budget), limits.per_budget.min(allowed))
             }
-            Forecast::Blocked(budget) => {
-                let group = budgeted.entry(key(budget)).or_insert_with(Group::one);
-                group.join(index, pod, 1);
-            }
-        }
+            Forecast::Blocked(budget) => (Some(budget), 1),
+        };
+        let key = budget.map(|budget| (budget.namespace(), budget.name_any()));
+        let group = groups.entry(key).or_default();
+        group.pods.push((index, pod));
+        group.limit = group.limit.max(limit).max(1);
     }
     let wave = Wave {
         held,
@@ -108,8 +67,8 @@ pub(super) async fn send(
         until: Instant::now() + limits.begin_within,
     };
     let mut sending = Vec::new();
-    for group in std::iter::once(free).chain(budgeted.into_values()) {
-        sending.push(group.send(&wave));
+    for (budget, group) in groups {
+        sending.push(group.send(&wave, budget.is_some()));
     }
     let answers = join_all(sending).await;
     for (index, answer) in answers.into_iter().flatten() {
@@ -118,24 +77,10 @@ pub(super) async fn send(
     sent
 }
 
-impl<'p> Group<'p> {
-    /// An empty group for one PodDisruptionBudget.
-    fn one() -> Self {
-        Self {
-            pods: Vec::new(),
-            limit: 1,
-            shared: true,
-        }
-    }
-
-    fn join(&mut self, index: usize, pod: &'p Pod, limit: usize) {
-        self.pods.push((index, pod));
-        self.limit = self.limit.max(limit);
-    }
-
-    async fn send(self, wave: &Wave<'_>) -> Vec<(usize, Sent)> {
-        let refusal = OnceLock::new();
-        let (refusal, shared) = (&refusal, self.shared);
+impl Group<'_> {
+    /// `shared`: the pods have one PodDisruptionBudget, so its refusal of one pod applies to all.
+    async fn send(self, wave: &Wave<'_>, shared: bool) -> Vec<(usize, Answer)> {
+        let refusal = &OnceLock::new();
         let pace = shared.then(|| {
             // `interval` panics on a zero period.
             let mut pace = interval(wave.limits.pace.max(Duration::from_micros(1)));
@@ -149,8 +94,8 @@ impl<'p> Group<'p> {
         for (index, pod) in self.pods {
             evictions.push(async move {
                 let needless = || match refusal.get() {
-                    Some(text) if shared => Some(Sent::SameBudget(String::clone(text))),
-                    _ if !wave.may_begin() => Some(Sent::NotYet),
+                    Some(answer) if shared => Some(Answer::clone(answer)),
+                    _ if !wave.may_begin() => Some(Answer::NotYet),
                     _ => None,
                 };
                 // Check both before and after waiting for a slot.
@@ -164,19 +109,18 @@ impl<'p> Group<'p> {
                 if let Some(sent) = needless() {
                     return (index, sent);
                 }
-                let answer = evict(wave.client, pod, wave.grace_seconds, wave.limits.evict).await;
-                if let Answer::Budget { text, settled } = &answer {
-                    // "Still being processed" describes the PodDisruptionBudget only if the pod is
-                    // ready. An unready pod also gets it after a recent change.
-                    if *settled || is_ready(pod) {
-                        let _ = refusal.set(text.clone());
-                    }
+                let (grace, limit) = (wave.grace_seconds, wave.limits.evict);
+                let answer = evict(wave.client, pod, grace, false, limit).await;
+                // "Still being processed" describes the PodDisruptionBudget only if the pod is
+                // ready. An unready pod also gets it after a recent change.
+                if matches!(answer, Answer::Budget { settled, .. } if settled || is_ready(pod)) {
+                    let _ = refusal.set(answer.clone());
                 }
-                (index, Sent::Answered(answer))
+                (index, answer)
             });
         }
         if shared {
-            let succeeded = |(_, sent): &(usize, Sent)| *sent == Sent::Answered(Answer::Admitted);
+            let succeeded = |(_, sent): &(usize, Answer)| *sent == Answer::Admitted;
             return run_adaptively(evictions, succeeded, self.limit, wave.limits).await;
         }
         stream::iter(evictions)
