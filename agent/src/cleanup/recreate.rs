@@ -4,7 +4,7 @@
 //! first saved in the TalosCluster's status, so that any leader can finish the work.
 
 use ichor_api::cluster::{RemovalOutcome, TakenBack, TalosClusterStatus};
-use ichor_api::machine::MachineIdentity;
+use ichor_api::machine::{EntryState, MachineIdentity};
 use ichor_api::{TalosCluster, TalosMachine, names};
 use ichor_rules::taken_back::object;
 use ichor_rules::unique::{Same, recorded_by};
@@ -17,7 +17,6 @@ use crate::runtime::errors::is_conflict;
 use crate::runtime::failpoint;
 use crate::runtime::requests::post_params;
 use crate::status::{history, record_in_cluster, write};
-use ichor_api::machine::EntryState;
 
 /// Whether an annotation applies only to the removal that it was set for.
 fn is_of_the_removal(annotation: &str) -> bool {
@@ -31,11 +30,10 @@ fn entry(machine: &TalosMachine) -> TakenBack {
     annotations.retain(|key, _| !is_of_the_removal(key));
     let mut configuration = machine.status.clone().unwrap_or_default().configuration;
     // The removal interrupted these trials, so they are repeated.
-    for entry in configuration
-        .iter_mut()
-        .filter(|entry| entry.state == EntryState::Tried)
-    {
-        entry.state = EntryState::Sending;
+    for entry in &mut configuration {
+        if entry.state == EntryState::Tried {
+            entry.state = EntryState::Sending;
+        }
     }
     TakenBack {
         name: meta.name.clone().unwrap_or_default(),

@@ -11,6 +11,7 @@ use ichor_lock::{
     AcquireError, DisruptiveLock, HANDED_OVER, HeldLock as _, Holder, LeaseKey, LeaseStore as _,
     Operation, acquire_disruptive, clear_abandoned,
 };
+use itertools::Itertools as _;
 use tokio::sync::Mutex;
 
 use super::share::Share;
@@ -132,27 +133,20 @@ pub(super) async fn acquire(
             retry,
         ),
         AcquireError::Unsettled(intents) => {
-            let messages: Vec<&str> = intents.iter().map(|i| i.message.as_str()).collect();
-            (
-                held,
-                format!(
-                    "waiting to learn the outcome of another operation's Talos request: {}",
-                    messages.join("; ")
-                ),
-                retry,
-            )
+            let message = format!(
+                "waiting to learn the outcome of another operation's Talos request: {}",
+                intents.iter().map(|intent| &intent.message).join("; ")
+            );
+            (held, message, retry)
         }
         AcquireError::View(_) | AcquireError::Store(_) => {
             tracing::warn!(%operation, error = %refusal, "failed to acquire the cluster lock");
-            (
-                held,
-                format!(
-                    "{refusal}. \
-                     The agent keeps retrying. \
-                     If the error persists, check that its ServiceAccount has permission to update Lease {lease} in namespace {namespace}"
-                ),
-                Duration::from_secs(5),
-            )
+            let message = format!(
+                "{refusal}. \
+                 The agent keeps retrying. \
+                 If the error persists, check that its ServiceAccount has permission to update Lease {lease} in namespace {namespace}"
+            );
+            (held, message, Duration::from_secs(5))
         }
     };
     Err(Refused {

@@ -1,7 +1,9 @@
 //! Cleans up the locks and intents of operations that no longer run.
 
-use ichor_api::operation::{OperationMachine, OperationPhase::Complete};
+use ichor_api::operation::OperationMachine;
+use ichor_api::operation::OperationPhase::{Canceled, Complete};
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
+use ichor_k8s::reader::ReadError;
 use ichor_lock::{Holder, LeaseKey, LeaseRecord, Operation};
 
 use super::lock::LockState;
@@ -72,8 +74,9 @@ async fn vanished_operation(
     let over = if of.kind == "TalosOperation" {
         is_over(ctx, of).await
     } else if of.purpose == Key::CONFIGURE {
+        let is_open = |m: TalosMachine| on_record(&m).iter().any(ConfigurationEntry::is_open);
         // A new leader can finish a change without the lock, which then still names the old one.
-        holder.instance != ctx.instance.pod_uid && is_configured(ctx, of).await
+        holder.instance != ctx.instance.pod_uid && has_finished(ctx, of, is_open).await
     } else if [Key::DEFRAG, Key::ROTATE_CA].contains(&of.purpose.as_str()) {
         // Only the end of the renewals shows that a command on a workstation has stopped.
         let key = LeaseKey::new(namespace, names::lease_name(&of.name));
@@ -82,57 +85,43 @@ async fn vanished_operation(
             .expires_in(&key)
             .is_some_and(|left| left.is_zero())
     } else {
-        of.purpose == Key::JOIN && is_joined(ctx, of).await
+        let is_due =
+            |m: TalosMachine| m.metadata.uid.as_ref() == Some(&of.uid) && activity::needs_join(&m);
+        of.purpose == Key::JOIN && has_finished(ctx, of, is_due).await
     };
     over.then_some(holder)
 }
 
-async fn is_configured(ctx: &Context, change: &Operation) -> bool {
-    let found = ctx
-        .reader
-        .get::<TalosMachine>(&change.namespace, &change.name);
-    let is_open = |m: &TalosMachine| on_record(m).iter().any(ConfigurationEntry::is_open);
-    found
-        .await
-        .is_ok_and(|found| !found.as_ref().is_some_and(is_open))
+/// Whether the TalosMachine of `operation` is gone, or has no work for which `is_open` holds.
+async fn has_finished(
+    ctx: &Context,
+    operation: &Operation,
+    is_open: impl FnOnce(TalosMachine) -> bool,
+) -> bool {
+    let found: Result<Option<TalosMachine>, _> =
+        ctx.reader.get(&operation.namespace, &operation.name).await;
+    found.is_ok_and(|found| !found.is_some_and(is_open))
 }
 
-async fn is_joined(ctx: &Context, join: &Operation) -> bool {
-    let found = ctx.reader.get::<TalosMachine>(&join.namespace, &join.name);
-    let is_due =
-        |m: &TalosMachine| m.metadata.uid.as_ref() == Some(&join.uid) && activity::needs_join(m);
-    found
-        .await
-        .is_ok_and(|found| !found.as_ref().is_some_and(is_due))
+/// The TalosOperation, unless it was force-deleted.
+async fn read(ctx: &Context, of: &Operation) -> Result<Option<TalosOperation>, ReadError> {
+    let found: Option<TalosOperation> = ctx.reader.get(&of.namespace, &of.name).await?;
+    Ok(found.filter(|found| found.metadata.uid.as_ref() == Some(&of.uid)))
 }
 
 /// Whether the TalosOperation has ended or was force-deleted.
 async fn is_over(ctx: &Context, operation: &Operation) -> bool {
-    let Operation {
-        namespace, name, ..
-    } = operation;
-    let found = ctx.reader.get::<TalosOperation>(namespace, name).await;
-    found.is_ok_and(|found| {
-        found
-            .filter(|found| found.metadata.uid.as_deref() == Some(&operation.uid))
-            .is_none_or(|found| found.phase().is_over())
-    })
+    let found = read(ctx, operation).await;
+    found.is_ok_and(|found| found.is_none_or(|found| found.phase().is_over()))
 }
 
 /// Whether `operation` is a TalosOperation that has ended, and has completed each machine that it began.
 /// The agent that rebooted its own Node could not release the lock, and its pod has been replaced.
 async fn is_completed(ctx: &Context, operation: &Operation) -> bool {
-    let Operation {
-        namespace, name, ..
-    } = operation;
     let is_known = |m: &OperationMachine| m.started_at.is_none() || m.phase == Complete;
     operation.kind == "TalosOperation"
-        && matches!(
-            ctx.reader.get::<TalosOperation>(namespace, name).await,
-            Ok(Some(found)) if found.metadata.uid.as_ref() == Some(&operation.uid)
-                && matches!(found.phase(), Complete | ichor_api::operation::OperationPhase::Canceled)
-                && found.entries().iter().all(is_known)
-        )
+        && matches!(read(ctx, operation).await, Ok(Some(found))
+            if matches!(found.phase(), Complete | Canceled) && found.entries().iter().all(is_known))
 }
 
 /// The TalosOperation that recorded the machine's intent, if that operation is over.

@@ -132,14 +132,10 @@ impl Pull {
             self.task = None;
             self.last = ended.ok().flatten().map(|result| (ctx.clock.now(), result));
         }
+        let may_build = |at: Duration| self.started.is_some_and(|first| at < first + BUILD_TIME);
         match &self.last {
             _ if self.resolved(ctx).is_some() => Ok(()),
-            Some((at, Err((_, error))))
-                if is_slow(error)
-                    && self
-                        .started
-                        .is_some_and(|first| at.saturating_sub(first) < BUILD_TIME) =>
-            {
+            Some((at, Err((_, error)))) if is_slow(error) && may_build(*at) => {
                 Err(NotPulled::Pulling)
             }
             Some((_, Err((image, error)))) => Err(NotPulled::Failed(image.clone(), error.clone())),

@@ -16,7 +16,7 @@ use super::lock::{self, LockState, Refused};
 use super::share::{Pool, Share};
 use super::state::{EngineState, MachineStates, Slot};
 use crate::error::PassError;
-use crate::probe::facts::DrainFact;
+use crate::probe::facts::{DrainFact, IntentFacts};
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::runtime::waiters::{Priority, Ticket};
@@ -106,6 +106,19 @@ impl<S: Send + Sync> Run<S> {
         self.is_final || self.intents.cache_lags
     }
 
+    /// The machine's unsettled intent, and whether it belongs to this operation.
+    pub async fn observe_intent(
+        &mut self,
+        ctx: &Context,
+        machine: &TalosMachine,
+        now: Duration,
+    ) -> Result<Option<(IntentFacts, bool)>, PassError> {
+        let operation = self.operation.to_string();
+        let is_ours = machine.intent().is_some_and(|i| i.operation == operation);
+        let facts = self.intents.observe(ctx, machine, now).await?;
+        Ok(facts.map(|facts| (facts, is_ours)))
+    }
+
     /// Takes the cluster lock. `completes`: the operation may run while the cluster is transitioning.
     pub async fn acquire(
         &mut self,
@@ -186,11 +199,8 @@ impl<S: Send + Sync> Run<S> {
     /// Keeps a place in the queue if only another machine's recovery blocks the work. Otherwise a
     /// rollout would always start its next machine first.
     pub fn queue_behind_recovery(&mut self, ctx: &Context, priority: Priority, checks: &[Check]) {
-        if checks
-            .iter()
-            .find(|check| !check.passes())
-            .is_some_and(|check| check.rule == Rule::Alone)
-        {
+        let failed = checks.iter().find(|check| !check.passes());
+        if failed.is_some_and(|check| check.rule == Rule::Alone) {
             self.is_waiting = true;
             ctx.waiters().join(self.ticket(ctx, priority), &self.part);
         }
@@ -282,12 +292,8 @@ impl<S: Send + Sync> Run<S> {
                 | Reason::ComponentNotReady
                 | Reason::OutcomeUnknown
         );
-        is_recovery.then(|| {
-            Outcome::After(
-                self.backoff
-                    .next_for_recovery(&ctx.settings, ctx.clock.now()),
-            )
-        })
+        let now = ctx.clock.now();
+        is_recovery.then(|| Outcome::After(self.backoff.next_for_recovery(&ctx.settings, now)))
     }
 
     /// Reports what the work waits for, then keeps or releases the lock.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ichor_api::conditions::IntentStep;
-use ichor_api::machine::{Intent, MachineRole};
+use ichor_api::machine::{Intent, MachineRole, TalosMachineStatus};
 use ichor_api::names::parse_etcd_id;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_k8s::reader::FreshMachines;
@@ -60,8 +60,8 @@ impl<'c> ClusterView<'c> {
     }
 
     /// Records another machine's etcd leave as done if a remaining member no longer lists its ID. That
-    /// machine's own removal performs the other steps later. Returns the updated machine.
-    async fn settle_leave(&self, machine: &TalosMachine, intent: &Intent) -> Option<TalosMachine> {
+    /// machine's own removal performs the other steps later. Returns `None` if nothing was recorded.
+    async fn settle_leave(&self, machine: &TalosMachine, intent: &Intent) -> Option<()> {
         if !intent.call().leaves_etcd() {
             return None;
         }
@@ -79,22 +79,16 @@ impl<'c> ClusterView<'c> {
             return None;
         }
         let boot = intent.boot_id.clone();
-        let written = crate::status::write(&self.ctx.client, machine, |status| {
-            record_left(status, boot, Some(id));
-        })
-        .await;
-        match &written {
-            Ok(_) => {
-                tracing::info!(
-                    machine = name,
-                    "confirmed that a control plane whose removal was interrupted has left etcd"
-                );
-            }
-            Err(error) => {
-                tracing::warn!(machine = name, error = %error, "failed to record that the machine has left etcd");
-            }
+        let record = |status: &mut TalosMachineStatus| record_left(status, boot, Some(id));
+        if let Err(error) = crate::status::write(&self.ctx.client, machine, record).await {
+            tracing::warn!(machine = name, error = %error, "failed to record that the machine has left etcd");
+            return None;
         }
-        written.ok()
+        tracing::info!(
+            machine = name,
+            "confirmed that a control plane whose removal was interrupted has left etcd"
+        );
+        Some(())
     }
 }
 

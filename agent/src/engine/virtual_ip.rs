@@ -26,6 +26,7 @@ use crate::error::PassError;
 use crate::probe::{machines, peers};
 use crate::runtime::context::Context;
 use crate::runtime::failpoint;
+use crate::runtime::requests::reread;
 use crate::runtime::time::{elapsed, stamp};
 use crate::runtime::waiters::Priority;
 use crate::status::overwrite::{self, Overwritten};
@@ -68,7 +69,7 @@ pub async fn advance<S: Send + Sync>(
     let sent = match Box::pin(prepare(ctx, machine)).await {
         Ok(None) => return Ok(None),
         Ok(Some(request)) => send(ctx, run, &request, machine).await?,
-        Err(obstacle) => Err(Unsent::Changed(obstacle.to_string())),
+        Err(obstacle) => Err(Unsent::Changed(obstacle.to_owned())),
     };
     match sent {
         Err(Unsent::Changed(_)) if run.intents.unsent_handovers < RETRIES => {
@@ -101,21 +102,12 @@ pub fn trial(configuration: &str, addresses: &[IpAddr]) -> Option<(IpAddr, Withd
     }
 }
 
-/// Why the holder of a supported virtual IP cannot hand it over now.
-#[derive(Debug, thiserror::Error)]
-enum Obstacle {
-    #[error("a read from the machine failed")]
-    Unreadable,
-    #[error("the machine has a staged configuration or a running trial")]
-    Unsettled,
-    #[error("the state of the other control planes could not be read")]
-    UnknownPeers,
-    #[error("the API server of another control plane is not ready")]
-    UnreadyPeer,
-}
-
-/// The request, or `None` if no handover applies to the machine.
-async fn prepare<S>(ctx: &Context, machine: &TalosMachine) -> Result<Option<Apply<S>>, Obstacle> {
+/// The request, or `None` if no handover applies to the machine. The error says why the holder of
+/// a supported virtual IP cannot hand it over now.
+async fn prepare<S>(
+    ctx: &Context,
+    machine: &TalosMachine,
+) -> Result<Option<Apply<S>>, &'static str> {
     let (namespace, name) = (machine.namespace().unwrap_or_default(), machine.name_any());
     let cluster = ctx.watched_cluster(&namespace, &machine.spec.cluster_ref.name);
     let Some(cluster) = cluster.filter(|c| c.moves_virtual_ip()) else {
@@ -130,7 +122,7 @@ async fn prepare<S>(ctx: &Context, machine: &TalosMachine) -> Result<Option<Appl
         .is_some_and(|s| s.can_move_virtual_ip == Some(true));
     let live = match Live::read(ctx, machine).await {
         Some(live) => live,
-        None if was_movable => return Err(Obstacle::Unreadable),
+        None if was_movable => return Err("a read from the machine failed"),
         None => return Ok(None),
     };
     let Some((address, withdrawn)) = trial(&live.active, &live.addresses) else {
@@ -141,16 +133,16 @@ async fn prepare<S>(ctx: &Context, machine: &TalosMachine) -> Result<Option<Appl
         ctx.credentials.kubernetes(&cluster).await,
         ctx.credentials.talos(&cluster).await,
     ) else {
-        return Err(Obstacle::UnknownPeers);
+        return Err("the state of the other control planes could not be read");
     };
     if !live.is_settled() {
-        return Err(Obstacle::Unsettled);
+        return Err("the machine has a staged configuration or a running trial");
     }
     // Any of the other control planes can win the election.
     let mut peers = peers::read(ctx, &client, &config, &all, &name).await;
     peers.needs_only_api_servers = true;
     if peers.blocking().next().is_some() {
-        return Err(Obstacle::UnreadyPeer);
+        return Err("the API server of another control plane is not ready");
     }
     let record = Handover {
         address: address.to_string(),
@@ -229,14 +221,8 @@ async fn finish<S: Send + Sync>(
         return end(ctx, run, machine).await;
     };
     let Some(text) = text.filter(|_| !live.has_staged_change(&record.digest)) else {
-        return abandon(
-            ctx,
-            run,
-            machine,
-            record,
-            "another client has changed the configuration",
-        )
-        .await;
+        let cause = "another client has changed the configuration";
+        return abandon(ctx, run, machine, record, cause).await;
     };
     if in_flight == Some(IntentStep::RestoreVirtualIP) {
         return wait(lost);
@@ -258,7 +244,7 @@ async fn finish<S: Send + Sync>(
         }
         Ok(_) => Ok(AGAIN),
         Err(Unsent::Refused(TALOS_REFUSED | BlockedReason::OutcomeUnknown, why)) => {
-            let now = request::current(ctx, machine).await?;
+            let now = reread(&ctx.reader, machine).await?.ok_or(PassError::Gone)?;
             abandon(ctx, run, &now, record, &why).await
         }
         Err(Unsent::Refused(_, why) | Unsent::Changed(why)) => wait(&why),

@@ -18,6 +18,7 @@ use crate::engine::steps::Run;
 use crate::error::PassError;
 use crate::runtime::context::Context;
 use crate::runtime::errors::without_configuration;
+use crate::runtime::requests::reread;
 
 /// Long enough for Talos' controllers to release the address. The machine then rejoins the election last.
 const TRIAL: Duration = Duration::from_secs(3);
@@ -88,19 +89,6 @@ impl<S> Apply<S> {
     }
 }
 
-pub async fn current(ctx: &Context, machine: &TalosMachine) -> Result<TalosMachine, PassError> {
-    let found = ctx
-        .reader
-        .get::<TalosMachine>(
-            &machine.namespace().unwrap_or_default(),
-            &machine.name_any(),
-        )
-        .await?;
-    found
-        .filter(|found| found.uid() == machine.uid())
-        .ok_or(PassError::Gone)
-}
-
 impl<S: Send + Sync> Request for Apply<S> {
     type State = S;
     type Observed = TalosMachine;
@@ -139,7 +127,7 @@ impl<S: Send + Sync> Request for Apply<S> {
         _: &mut Run<S>,
         before: &TalosMachine,
     ) -> Rechecked<TalosMachine, Self::Ready> {
-        let now = current(ctx, before).await?;
+        let now = reread(&ctx.reader, before).await?.ok_or(PassError::Gone)?;
         let live = Live::read(ctx, &now).await.filter(|live| {
             now.handover().is_some()
                 && live.boot_id == self.seen.boot_id
@@ -151,10 +139,8 @@ impl<S: Send + Sync> Request for Apply<S> {
             ApplyMode::Now
         };
         let ready = live.map(|live| (live, self.text.clone(), mode));
-        Ok((
-            now,
-            ready.ok_or_else(|| Unsent::Changed("the machine has changed".to_owned())),
-        ))
+        let changed = || Unsent::Changed("the machine has changed".to_owned());
+        Ok((now, ready.ok_or_else(changed)))
     }
 
     fn clearance<'o>(_: &TalosMachine, _: &'o TalosMachine) -> Clearance<'o> {
