@@ -161,7 +161,6 @@ fn machine(world: &World, number: usize) -> MachineFacts {
     let object = &world.objects[number];
     MachineFacts {
         name: name(object.host),
-        namespace: "default".into(),
         address: String::new(),
         role: MachineRole::ControlPlane,
         identity: MachineIdentity {

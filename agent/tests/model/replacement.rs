@@ -138,8 +138,8 @@ impl Replacement {
     fn pass(self, s: &mut State) {
         let is_calm = s.has_lock && s.disk == Disk::Empty && s.peers_down == 0 && s.call.is_none();
         match self.decide(s) {
-            Step::AcquireLock | Step::Wait { .. } => s.has_lock = true,
-            Step::Done | Step::Blocked { .. } => s.has_lock = false,
+            Step::AcquireLock | Step::Wait(..) => s.has_lock = true,
+            Step::Done | Step::Blocked(..) => s.has_lock = false,
             Step::RemoveMember(id) => {
                 s.is_violated |= !(is_calm && s.has_failed && id == 0);
                 s.call = Some(Call::InFlight);
@@ -148,7 +148,7 @@ impl Replacement {
                 s.is_violated |= !(is_calm && s.is_removed);
                 s.disk = Disk::Joined;
             }
-            Step::Settle { .. } => s.is_violated |= s.call.take() == Some(Call::InFlight),
+            Step::Settle(..) => s.is_violated |= s.call.take() == Some(Call::InFlight),
         }
     }
 }

@@ -2,11 +2,12 @@
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, ConfigurationReason as Reason, IntentStep, READY};
-use ichor_api::machine::{EntryState, Intent};
+use ichor_api::machine::{ConfigurationEntry, EntryState, Intent};
 use ichor_fleet::queue::reported_reason;
 use ichor_machine_config::disruption::is_restarting;
 use ichor_machine_config::{Effect, Entry, forms, on_record};
 use ichor_rules::deletion::list;
+use itertools::Itertools as _;
 use tokio::sync::Semaphore;
 
 use super::assess::Observed;
@@ -32,9 +33,8 @@ use crate::runtime::errors::{chain, is_conflict};
 use crate::runtime::failpoint;
 use crate::runtime::key::Key;
 use crate::runtime::waiters::Priority;
-use crate::status::events;
 use crate::status::overwrite::{self, Overwritten};
-use crate::status::write;
+use crate::status::{events, write};
 
 /// The last field is the lock of an operation that waits for the machine to boot.
 pub(super) struct Configure<'a>(
@@ -178,11 +178,8 @@ impl Procedure for Configure<'_> {
                 run.state.was_late |= observed.is_in_trial();
                 let (reason, message) = verdict(&entries, machine, &observed.withheld);
                 let written = write(&ctx.client, machine, |status| {
-                    status.trial.take_if(|_| {
-                        !entries
-                            .iter()
-                            .any(ichor_api::machine::ConfigurationEntry::is_open)
-                    });
+                    let is_open = entries.iter().any(ConfigurationEntry::is_open);
+                    status.trial.take_if(|_| !is_open);
                     status.configuration = entries;
                     volumes::invalidate(machine, status);
                     set_applied(status, generation, Scope::Setting, reason, &message);
@@ -217,14 +214,13 @@ impl Procedure for Configure<'_> {
                 .acquire(ctx, priority(machine), observed.is_harmless())
                 .await
             {
-                // Confirming a trial is urgent. A new change checks its turn again under the lock.
-                Ok(()) if observed.is_in_trial() => {
-                    run.state.has_limited_lock = observed.is_harmless();
-                    observed.snapshot.lock_held = true;
-                    return Ok(Pass::Continue(Box::new(observed)));
-                }
                 Ok(()) => {
                     run.state.has_limited_lock = observed.is_harmless();
+                    // Confirming a trial is urgent. A new change checks its turn again under the lock.
+                    if observed.is_in_trial() {
+                        observed.snapshot.lock_held = true;
+                        return Ok(Pass::Continue(Box::new(observed)));
+                    }
                     Ok(Outcome::Again)
                 }
                 Err(refused) => {
@@ -333,15 +329,6 @@ async fn apply(
 ) -> Result<Outcome, PassError> {
     let machine = &observed.machine;
     let sent = send(ctx, run, &Reconfigure, observed).await?;
-    if sent.is_ok() && observed.reachable_pods.is_empty() {
-        for patch in observed.network_patches() {
-            // In the background, because the call has to be settled first.
-            let (ctx, machine, patch) = (ctx.clone(), machine.clone(), patch.to_owned());
-            tokio::spawn(
-                async move { events::pod_network_not_checked(&ctx, &machine, &patch).await },
-            );
-        }
-    }
     if sent.is_ok() {
         announce_unchecked(ctx, observed);
     }
@@ -415,24 +402,25 @@ async fn apply(
     }
 }
 
-/// Reports what the agent cannot tell about the change that it has sent.
+/// Reports what the agent cannot tell about the change that it has sent. In the background, because
+/// the call has to be settled first.
 fn announce_unchecked(ctx: &Context, observed: &Observed) {
-    let trials = observed
-        .snapshot
-        .plan
-        .iter()
-        .filter(|plan| plan.effect == Effect::Tried);
-    let closures: Vec<_> = trials
-        .flat_map(|plan| &plan.closures)
-        .map(ToString::to_string)
-        .collect();
-    let firewall = (!closures.is_empty()).then(|| ("FirewallNotChecked", closures.join("; ")));
+    if observed.reachable_pods.is_empty() {
+        for patch in observed.network_patches() {
+            let (ctx, machine, patch) = (ctx.clone(), observed.machine.clone(), patch.to_owned());
+            tokio::spawn(
+                async move { events::pod_network_not_checked(&ctx, &machine, &patch).await },
+            );
+        }
+    }
+    let plan = observed.snapshot.plan.as_ref().ok();
+    let closing = plan.filter(|plan| plan.effect == Effect::Tried && !plan.closures.is_empty());
+    let firewall = closing.map(|plan| ("FirewallNotChecked", plan.closures.iter().join("; ")));
     let others = observed
         .unchecked
         .iter()
         .map(|w| (w.reason, w.note.clone()));
     for (reason, note) in others.chain(firewall) {
-        // In the background, because the call has to be settled first.
         let (ctx, machine) = (ctx.clone(), observed.machine.clone());
         tokio::spawn(
             async move { events::configuration_warning(&ctx, &machine, reason, &note).await },

@@ -61,6 +61,10 @@ impl Unhealthy {
     }
 }
 
+fn unchecked(what: &str, error: impl std::fmt::Display) -> Unhealthy {
+    Unhealthy::Unknown(format!("failed to check {what}: {error}"))
+}
+
 /// Checks Talos, the Node and etcd.
 pub(super) fn check_machine(
     machine: &TalosMachine,
@@ -133,10 +137,10 @@ pub(super) async fn check_entries(
         check_components(talos, plan).await?;
     }
     // Before a change, a failed probe must not make that change count as a repair.
-    if recorded.iter().any(|own| {
-        restarts_one(own)
-            && (!machine.awaits_trial() || ichor_machine_config::boot::is_verifying(own))
-    }) && let Some(Err(cause)) = Box::pin(api_server::serving(ctx, machine, talos)).await
+    if recorded
+        .iter()
+        .any(|entry| restarts_one(entry) && (!machine.awaits_trial() || boot::is_verifying(entry)))
+        && let Some(Err(cause)) = Box::pin(api_server::serving(ctx, machine, talos)).await
     {
         return Err(match cause {
             api_server::ProbeError::Internal(_) => Unhealthy::Unknown(cause.to_string()),
@@ -166,11 +170,7 @@ async fn check_components(talos: &TalosClient, plan: &Plan) -> Result<(), Unheal
         return Ok(());
     }
     let (stale, failing) = tokio::try_join!(talos.stale_node_ip(), talos.failing_controllers())
-        .map_err(|error| {
-            Unhealthy::Unknown(format!(
-                "failed to check that Talos uses the new settings: {error}"
-            ))
-        })?;
+        .map_err(|error| unchecked("that Talos uses the new settings", error))?;
     if let Some(address) = stale {
         return Err(Unhealthy::Machine(format!(
             "nodeIP.validSubnets matches no address of the machine, so the kubelet would not start after a reboot. It currently uses {address}"
@@ -210,9 +210,7 @@ async fn check_pod_network(ctx: &Context, record: &Recovery) -> Result<(), Unhea
                 ctx.instance.node_name, pod.address, pod.node
             ),
         )),
-        Err(error) => Err(Unhealthy::Unknown(format!(
-            "failed to check the pod network: {error}"
-        ))),
+        Err(error) => Err(unchecked("the pod network", error)),
     }
 }
 
@@ -230,9 +228,8 @@ async fn check_network(
     if !plan.entries.iter().any(is_host_network) {
         return Ok(());
     }
-    let answers = talos.name_servers().await.map_err(|error| {
-        Unhealthy::Unknown(format!("failed to check the name servers: {error}"))
-    })?;
+    let answers = talos.name_servers().await;
+    let answers = answers.map_err(|error| unchecked("the name servers", error))?;
     *name_servers_silent = !answers.is_empty() && !answers.contains(&true);
     if plan.trial == Trial::None {
         return Ok(());
@@ -297,24 +294,16 @@ async fn check_volumes(
         return Ok(());
     }
     let volumes = talos.volume_statuses().await;
-    let volumes = volumes
-        .map_err(|error| Unhealthy::Unknown(format!("failed to check the volumes: {error}")))?;
+    let volumes = volumes.map_err(|error| unchecked("the volumes", error))?;
     for name in names {
-        match volumes.iter().find(|volume| volume.id == name) {
-            Some(volume) if volume.phase == VolumePhase::Ready => {}
+        let message = match volumes.iter().find(|volume| volume.id == name) {
+            Some(volume) if volume.phase == VolumePhase::Ready => continue,
             Some(volume) if !volume.error.is_empty() => {
-                return Err(Dependency(
-                    TrialReason::VolumeFailed,
-                    format!("volume {name} failed: {}", volume.error),
-                ));
+                format!("volume {name} failed: {}", volume.error)
             }
-            _ => {
-                return Err(Dependency(
-                    TrialReason::VolumeFailed,
-                    format!("volume {name} is not ready"),
-                ));
-            }
-        }
+            _ => format!("volume {name} is not ready"),
+        };
+        return Err(Dependency(TrialReason::VolumeFailed, message));
     }
     Ok(())
 }

@@ -80,12 +80,8 @@ pub(super) async fn observe(
     rest.retain(|other| other.metadata.name != machine.metadata.name);
     // One instant for both uses, so that a pass that uses the cache cannot settle afterwards.
     let started = ctx.clock.now();
-    if run
-        .state
-        .labels
-        .replace(machine.labels().clone())
-        .is_some_and(|old| old != *machine.labels())
-    {
+    let old_labels = run.state.labels.replace(machine.labels().clone());
+    if old_labels.is_some_and(|old| old != *machine.labels()) {
         run.state.relabeled_at = Some(started);
     }
     let is_urgent = run
@@ -284,13 +280,10 @@ pub(super) async fn observe(
     let is_sending_restart = before.is_some_and(Observed::begins_disruption);
     Box::pin(start.admit(ctx, &mut observed, is_starting, is_sending_restart)).await?;
     let (machine, snapshot) = (&observed.machine, &mut observed.snapshot);
-    let own = run.operation.to_string();
-    let ours = machine.intent().is_some_and(|i| i.operation == own);
-    let intent = run.intents.observe(ctx, machine, now).await?;
-    snapshot.intent = intent.map(|mut facts| {
-        facts.note_boot(boot_id);
-        (facts, ours)
-    });
+    snapshot.intent = run.observe_intent(ctx, machine, now).await?;
+    if let Some((intent, _)) = &mut snapshot.intent {
+        intent.note_boot(boot_id);
+    }
     snapshot.lock_held = run.lock.is_held();
     Ok(observed)
 }

@@ -103,9 +103,7 @@ impl Planner<'_> {
         let plan_for = |wanted: &Wanted| {
             let mut wanted = std::borrow::Cow::Borrowed(wanted);
             for own in &postponed {
-                wanted
-                    .to_mut()
-                    .remove(&ichor_machine_config::Entry::of(own));
+                wanted.to_mut().remove(&Entry::of(own));
             }
             let mut plan = plan(context, &recorded, &wanted, &active, &base, boot_id)?;
             plan.entries.extend_from_slice(&postponed);
@@ -216,7 +214,7 @@ impl Planner<'_> {
     async fn data(&self, talos: &TalosClient, active: &str) -> Result<Option<Data>, CallError> {
         let changes = ichor_machine_config::changes(self.wanted, self.recorded);
         let open = self.recorded.iter().filter(|entry| entry.is_on_its_way());
-        let open = open.map(ichor_machine_config::Entry::of);
+        let open = open.map(Entry::of);
         let mut entries = changes.into_iter().map(|(entry, _)| entry).chain(open);
         if !entries.any(|entry| data::is_part(&entry)) {
             return Ok(None);
@@ -246,19 +244,12 @@ impl Planner<'_> {
         let known = state.overwritten.take().or_else(stored);
         state.overwritten =
             known.filter(|known| known.text(self.context.machine, persistent).is_some());
+        let known = state.overwritten.as_ref();
         if let Some(key) = self.key {
-            record.overwritten = state
-                .overwritten
-                .as_ref()
-                .and_then(|known| known.encrypt(key));
+            record.overwritten = known.and_then(|known| known.encrypt(key));
         }
-        Some(
-            state
-                .overwritten
-                .as_ref()?
-                .text(self.context.machine, persistent)?
-                .to_owned(),
-        )
+        let text = known?.text(self.context.machine, persistent)?;
+        Some(text.to_owned())
     }
 
     /// Stops managing documents that would otherwise block every later change.

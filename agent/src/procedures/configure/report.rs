@@ -31,12 +31,8 @@ pub(super) struct Withheld {
 }
 
 pub fn titles(changes: &[BootChange]) -> String {
-    list(
-        &changes
-            .iter()
-            .map(|c| title(&c.map, &c.key))
-            .collect::<Vec<_>>(),
-    )
+    let titles: Vec<_> = changes.iter().map(|c| title(&c.map, &c.key)).collect();
+    list(&titles)
 }
 
 /// Describes the failed boot of `machine`, if it had one.
@@ -174,9 +170,6 @@ pub fn held_reason(change: &HeldChange) -> Reason {
 
 /// Why `machine` does not have `entry`, if that needs an administrator.
 pub fn refusal(machine: &TalosMachine, entry: &ConfigurationEntry) -> Option<(Reason, String)> {
-    if !matches!(entry.state, EntryState::Failed | EntryState::Conflict) {
-        return None;
-    }
     let (title, patch) = (title(&entry.map, &entry.key), &entry.patch);
     let cause = machine.condition(TRIAL_UNHEALTHY);
     let cause = cause.map_or_else(String::new, |cause| format!(" ({})", cause.message));

@@ -6,6 +6,7 @@ use ichor_api::TalosMachine;
 use ichor_api::conditions::{IntentStep, TRIAL_UNHEALTHY};
 use ichor_api::machine::{ConfigurationEntry, Intent, TalosMachineStatus};
 use ichor_lock::Permit;
+use ichor_machine_config::disruption::is_disruptive;
 use ichor_machine_config::{Effect, Trial, on_record};
 use ichor_talos::{ApplyMode, CallError, TalosClient};
 
@@ -17,8 +18,7 @@ use super::state::State;
 use crate::engine::clearance::Clearance;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
-use crate::probe::recovery;
-use crate::probe::volumes;
+use crate::probe::{recovery, volumes};
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 use crate::runtime::seal::redact;
@@ -74,11 +74,8 @@ impl Request for Reconfigure {
             }
             if let Some(trial) = &mut status.trial {
                 // Saving the boot configuration passes no gate, so the trial after it must still do so.
-                trial.waiting &= plan.effect == Effect::AtBoot
-                    && plan
-                        .entries
-                        .iter()
-                        .any(ichor_machine_config::disruption::is_disruptive);
+                trial.waiting &=
+                    plan.effect == Effect::AtBoot && plan.entries.iter().any(is_disruptive);
             }
             if let (Effect::Tried, Some(boot_id)) = (plan.effect, &observed.boot_id) {
                 let trial = status.trial.get_or_insert_default();

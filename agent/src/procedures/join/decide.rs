@@ -58,20 +58,12 @@ pub enum Step {
     AcquireLock,
     RemoveMember(u64),
     Send,
-    /// Clear the intent, because the call's outcome is known.
-    Settle {
-        why: &'static str,
-    },
+    /// Clear the intent, because the call's outcome is known. The text is for the log.
+    Settle(&'static str),
     /// Wait for the machine. A control plane keeps the lock.
-    Wait {
-        reason: JoiningReason,
-        message: String,
-    },
+    Wait(JoiningReason, String),
     /// Report the cause and release the lock.
-    Blocked {
-        reason: JoiningReason,
-        message: String,
-    },
+    Blocked(JoiningReason, String),
 }
 
 pub fn next(s: &Snapshot) -> Step {
@@ -79,33 +71,23 @@ pub fn next(s: &Snapshot) -> Step {
     let minutes = minutes(s.patience);
     if let Some((intent, ours)) = &s.intent {
         if !ours {
-            return Step::Blocked {
-                reason: JoiningReason::OutcomeUnknown,
-                message:
-                    "waiting for the result of another operation's Talos API call to this machine"
-                        .to_owned(),
-            };
+            return Step::Blocked(
+                JoiningReason::OutcomeUnknown,
+                "waiting for the result of another operation's Talos API call to this machine"
+                    .to_owned(),
+            );
         }
         let nothing_comes = intent.settle_due && !intent.sender_may_live;
         if intent.call == IntentStep::ReplaceMember {
             return if s.old_member == OldMember::Absent {
-                Step::Settle {
-                    why: "the old etcd member was removed",
-                }
+                Step::Settle("the old etcd member was removed")
             } else if intent.never_sent || nothing_comes {
-                Step::Settle {
-                    why: "the request to remove the old etcd member has ended",
-                }
+                Step::Settle("the request to remove the old etcd member has ended")
             } else if intent.settle_due {
-                Step::Blocked {
-                    reason: JoiningReason::OutcomeUnknown,
-                    message: "another agent pod may still be removing the old etcd member. The join continues when that member or that pod is gone".to_owned(),
-                }
+                let message = "another agent pod may still be removing the old etcd member. The join continues when that member or that pod is gone";
+                Step::Blocked(JoiningReason::OutcomeUnknown, message.to_owned())
             } else {
-                Step::Wait {
-                    reason: JoiningReason::Sending,
-                    message: REMOVING.to_owned(),
-                }
+                Step::Wait(JoiningReason::Sending, REMOVING.to_owned())
             };
         }
         let why = match &s.found {
@@ -115,37 +97,32 @@ pub fn next(s: &Snapshot) -> Step {
             Found::Silent { .. } if late => "the machine is still unreachable",
             _ => return starting(),
         };
-        return Step::Settle { why };
+        return Step::Settle(why);
     }
     match &s.found {
         Found::Joined { complete: true } => Step::Done,
-        Found::Joined { .. } if late => Step::Blocked {
-            reason: JoiningReason::TakesLong,
-            message: format!(
+        Found::Joined { .. } if late => Step::Blocked(
+            JoiningReason::TakesLong,
+            format!(
                 "configuration applied, but after {minutes} the machine has not finished booting or has not become an etcd voter. The agent keeps waiting. Check the machine's console"
             ),
-        },
-        Found::Joined { .. } => Step::Wait {
-            reason: JoiningReason::CatchingUp,
-            message:
-                "configuration applied; waiting for the machine to start and, on a control plane, for its etcd member and API server"
-                    .to_owned(),
-        },
+        ),
+        Found::Joined { .. } => {
+            let message = "configuration applied; waiting for the machine to start and, on a control plane, for its etcd member and API server";
+            Step::Wait(JoiningReason::CatchingUp, message.to_owned())
+        }
         Found::Silent { .. } if !s.given => Step::Done,
         Found::Silent { .. } if !late => starting(),
-        Found::Silent { why } => Step::Blocked {
-            reason: JoiningReason::TakesLong,
-            message: format!(
+        Found::Silent { why } => Step::Blocked(
+            JoiningReason::TakesLong,
+            format!(
                 "configuration applied, but the machine's Talos API is still unreachable after {minutes}: {}. Check the machine's console. The join restarts if the machine returns to maintenance mode",
                 printable(why)
             ),
-        },
+        ),
         Found::Waits { .. } if !s.asked => Step::Done,
         Found::Waits { .. } => match &s.refused {
-            Some((reason, message)) => Step::Blocked {
-                reason: *reason,
-                message: message.clone(),
-            },
+            Some((reason, message)) => Step::Blocked(*reason, message.clone()),
             None if !s.lock_held => Step::AcquireLock,
             None if let OldMember::Listed(id) = s.old_member => Step::RemoveMember(id),
             None => Step::Send,
@@ -154,8 +131,8 @@ pub fn next(s: &Snapshot) -> Step {
 }
 
 fn starting() -> Step {
-    Step::Wait {
-        reason: JoiningReason::Starting,
-        message: "configuration sent; waiting for the machine to install Talos and boot".to_owned(),
-    }
+    Step::Wait(
+        JoiningReason::Starting,
+        "configuration sent; waiting for the machine to install Talos and boot".to_owned(),
+    )
 }

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use ichor_api::TalosMachine;
-use ichor_api::TalosMachineStatus;
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{BlockedReason, IntentStep, JOINING, JoiningReason};
 use ichor_api::history::JoinRecord;
+use ichor_api::{TalosMachine, TalosMachineStatus};
 
 use super::decide::{Found, REMOVING, Step, next};
 use super::member::RemoveMember;
@@ -23,8 +22,7 @@ use crate::runtime::failpoint;
 use crate::runtime::key::Key;
 use crate::runtime::time::stamp;
 use crate::runtime::waiters::Priority;
-use crate::status::{Conditions, write};
-use crate::status::{activity, events};
+use crate::status::{Conditions, activity, events, write};
 
 pub(super) struct Join<'a>(pub &'a Key);
 
@@ -100,7 +98,7 @@ impl Procedure for Join<'_> {
                 let sent = Box::pin(send(ctx, run, &FirstConfiguration, &observed)).await?;
                 after_call(ctx, key, run, sent.err()).await?
             }
-            Step::Settle { why } => {
+            Step::Settle(why) => {
                 tracing::info!(
                     machine = key.name,
                     why,
@@ -120,7 +118,7 @@ impl Procedure for Join<'_> {
                 failpoint::hit("join-after-settled");
                 Outcome::Again
             }
-            Step::Wait { reason, message } => {
+            Step::Wait(reason, message) => {
                 let lock = if machine.is_control_plane() {
                     WhileWaiting::Keep { completes: true }
                 } else {
@@ -130,7 +128,7 @@ impl Procedure for Join<'_> {
                     .await?;
                 Outcome::After(ctx.settings.retry.min(Duration::from_secs(5)))
             }
-            Step::Blocked { reason, message } => {
+            Step::Blocked(reason, message) => {
                 run.block(ctx, report(ctx, machine, reason, false, &message))
                     .await?
             }

@@ -102,20 +102,10 @@ impl Request for RemoveMember {
         before: &Observed,
     ) -> Rechecked<Observed, Self::Ready> {
         let (now, is_same) = confirm(ctx, run, before, Step::RemoveMember(self.0)).await?;
-        let survivor = now
-            .removal
-            .as_ref()
-            .and_then(|removal| removal.survivor.clone())
-            .filter(|_| is_same);
-        let changed = || {
-            Unsent::Changed("the machine or etcd changed before the member was removed".to_owned())
-        };
-        Ok((
-            now,
-            survivor
-                .map(|client| (client, MemberId(self.0)))
-                .ok_or_else(changed),
-        ))
+        let removal = now.removal.as_ref().filter(|_| is_same);
+        let ready = removal.and_then(|removal| Some((removal.survivor.clone()?, MemberId(self.0))));
+        let why = "the machine or etcd changed before the member was removed";
+        Ok((now, ready.ok_or_else(|| Unsent::Changed(why.to_owned()))))
     }
 
     fn clearance<'o>(_: &Observed, now: &'o Observed) -> Clearance<'o> {

@@ -19,8 +19,7 @@ use crate::join_config::{api_access, prepare};
 use crate::probe::etcd::{self, History, Observation};
 use crate::probe::facts::{NodeFact, TargetFact};
 use crate::probe::machines::related;
-use crate::probe::owner;
-use crate::probe::{NoAnswer, node_name, read_node, who};
+use crate::probe::{NoAnswer, node_name, owner, read_node, who};
 use crate::runtime::context::Context;
 use crate::runtime::key::Key;
 
@@ -52,13 +51,9 @@ pub(super) async fn observe(
 
     let deadline = ctx.settings.etcd_deadline;
     let address = &machine.spec.address;
-    let (mut found, mut waiting) = (
-        Found::Silent {
-            why: "the Talos credentials cannot be used".to_owned(),
-        },
-        None,
-    );
-    let mut observation = None;
+    let why = "the Talos credentials cannot be used".to_owned();
+    let mut found = Found::Silent { why };
+    let (mut waiting, mut observation) = (None, None);
     if let Ok(config) = &config {
         let talos = ctx.connect(config, address);
         let answer = match &talos {
@@ -244,14 +239,12 @@ async fn identity_refusal(
         hardware_uuid: seen.hardware_uuid.clone(),
         ..MachineIdentity::default()
     };
-    Ok(owner::read(ctx, machine, &marks).await?.map(|owner| {
-        (
-            JoiningReason::IdentityMismatch,
-            format!(
-                "TalosMachine {} already owns the machine with hardware UUID {}. Remove that TalosMachine first",
-                owner.name,
-                printable(seen.hardware_uuid.as_deref().unwrap_or_default())
-            ),
-        )
-    }))
+    let Some(owner) = owner::read(ctx, machine, &marks).await? else {
+        return Ok(None);
+    };
+    other(format!(
+        "TalosMachine {} already owns the machine with hardware UUID {}. Remove that TalosMachine first",
+        owner.name,
+        printable(seen.hardware_uuid.as_deref().unwrap_or_default())
+    ))
 }

@@ -42,10 +42,8 @@ impl Request for FirstConfiguration {
     fn begin(&self, before: &Observed, intent: &mut Intent, status: &mut TalosMachineStatus) {
         intent.hardware_uuid.clone_from(&before.hardware_uuid);
         clear_record(status);
-        if let Some((_, prepared)) = before
-            .ready
-            .as_ref()
-            .filter(|(_, prepared)| prepared.has_patches)
+        if let Some((_, prepared)) = &before.ready
+            && prepared.has_patches
         {
             status.configuration.clone_from(&prepared.entries);
             Conditions(&mut status.conditions, before.machine.metadata.generation).set(
@@ -69,12 +67,8 @@ impl Request for FirstConfiguration {
     ) -> Rechecked<Observed, Self::Ready> {
         let (mut now, same) = confirm(ctx, run, before, Step::Send).await?;
         let ready = now.ready.take().filter(|_| same);
-        let ready = ready.ok_or_else(|| {
-            Unsent::Changed(
-                "the machine or cluster changed before the configuration was sent".to_owned(),
-            )
-        });
-        Ok((now, ready))
+        let why = "the machine or cluster changed before the configuration was sent";
+        Ok((now, ready.ok_or_else(|| Unsent::Changed(why.to_owned()))))
     }
 
     fn clearance<'o>(_: &Observed, _: &'o Observed) -> Clearance<'o> {

@@ -59,10 +59,7 @@ fn configuration_is_sent_once_under_the_lock_if_requested() {
     }));
     assert!(matches!(
         refused,
-        Step::Blocked {
-            reason: JoiningReason::NameTaken,
-            ..
-        }
+        Step::Blocked(JoiningReason::NameTaken, _)
     ));
     // The configuration is not sent again while the first call could still take effect.
     for found in [waits("one"), Found::Silent { why: String::new() }] {
@@ -70,7 +67,7 @@ fn configuration_is_sent_once_under_the_lock_if_requested() {
             s.found = found;
             s.intent = Some(intent(|_| {}));
         });
-        assert!(matches!(next(&s), Step::Wait { .. }), "{:?}", next(&s));
+        assert!(matches!(next(&s), Step::Wait(..)), "{:?}", next(&s));
     }
 }
 
@@ -81,7 +78,7 @@ fn call_outcome_is_determined_by_probing_the_machine() {
             s.found = found;
             s.intent = Some(intent(change));
         });
-        matches!(next(&s), Step::Settle { .. })
+        matches!(next(&s), Step::Settle(..))
     };
     assert!(settles(Found::Joined { complete: false }, |_| {}));
     // A new fingerprint proves nothing: a clock change also regenerates the certificate.
@@ -95,10 +92,7 @@ fn call_outcome_is_determined_by_probing_the_machine() {
     let foreign = snapshot(|s| s.intent = Some((intent(|_| {}).0, false)));
     assert!(matches!(
         next(&foreign),
-        Step::Blocked {
-            reason: JoiningReason::OutcomeUnknown,
-            ..
-        }
+        Step::Blocked(JoiningReason::OutcomeUnknown, _)
     ));
 }
 
@@ -113,17 +107,14 @@ fn join_waits_for_a_voter_until_the_timeout() {
         Found::Silent { why: String::new() },
     ] {
         let mut s = snapshot(|s| s.found = found);
-        assert!(matches!(next(&s), Step::Wait { .. }));
+        assert!(matches!(next(&s), Step::Wait(..)));
         let never = snapshot(|other| (other.given, other.found) = (false, s.found.clone()));
         let is_over = matches!(s.found, Found::Silent { .. });
         assert_eq!(next(&never) == Step::Done, is_over);
         s.waited = PATIENCE;
         assert!(matches!(
             next(&s),
-            Step::Blocked {
-                reason: JoiningReason::TakesLong,
-                ..
-            }
+            Step::Blocked(JoiningReason::TakesLong, _)
         ));
     }
 }

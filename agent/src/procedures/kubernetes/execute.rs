@@ -99,7 +99,7 @@ impl UpgradeComponents<'_> {
         observed: &Observed,
         step: Step,
     ) -> Result<Outcome, PassError> {
-        let (subject, orders) = (&observed.subject, &observed.orders);
+        let subject = &observed.subject;
         let machine = subject.machine.as_ref().ok_or(PassError::Gone);
         let mut outcome = Outcome::After(ctx.settings.retry);
         // A step that yields a report gives up the machine's slot and the lock.
@@ -131,7 +131,7 @@ impl UpgradeComponents<'_> {
                     self.rollout.pull(self.machine),
                     &inspection.talos,
                     &inspection.images,
-                    &orders.version,
+                    &observed.version,
                 );
                 let Err(why) = pulled.await else {
                     run.state.pulled = true;
@@ -149,7 +149,7 @@ impl UpgradeComponents<'_> {
                     return Ok(Outcome::Again);
                 };
                 outcome = Outcome::After(refused.again);
-                if orders.in_flight && refused.reason == BlockedReason::ClusterLockHeld {
+                if observed.facts.in_flight && refused.reason == BlockedReason::ClusterLockHeld {
                     // The holder may be another agent that is about to send the call, so the slot stays taken.
                     Report::Running(refused.message)
                 } else {
@@ -200,13 +200,13 @@ impl UpgradeComponents<'_> {
                 });
             }
             Step::Complete => {
-                let (machine, version) = (machine?, orders.version.to_string());
+                let (machine, version) = (machine?, observed.version.to_string());
                 // The planner must not see a finished upgrade together with the old versions.
                 let stored = write(&ctx.client, machine, |status| {
                     if machine.is_control_plane() {
                         status.api_server_version = Some(version.clone());
                     }
-                    if orders.components.contains(&Component::Kubelet) {
+                    if observed.components.contains(&Component::Kubelet) {
                         status.kubernetes_version = Some(version.clone());
                     }
                 })

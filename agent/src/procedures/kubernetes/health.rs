@@ -99,14 +99,10 @@ pub(super) async fn running(
                 .pop();
             let (spec, status) = match mirror {
                 Some(pod) => (pod.spec, pod.status),
-                None => (
-                    None,
-                    machine
-                        .talos
-                        .static_pod_status(&name)
-                        .await
-                        .map_err(|e| unknown(&e))?,
-                ),
+                None => {
+                    let status = machine.talos.static_pod_status(&name).await;
+                    (None, status.map_err(|e| unknown(&e))?)
+                }
             };
             let status = status.unwrap_or_default();
             let container = status.container_statuses.iter().flatten().next();

@@ -2,7 +2,7 @@
 
 use ichor_api::conditions::BlockedReason;
 use ichor_api::kubernetes::KubernetesReason::{
-    ConfigurationInProgress, ImageUnavailable, RemovedFeatureInUse,
+    ConfigurationInProgress, ImageUnavailable, PullingImages, RemovedFeatureInUse,
 };
 use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosMachine};
@@ -23,7 +23,6 @@ use crate::probe::components::{self, ComponentError, Images};
 use crate::probe::facts::{Answer, TargetFact};
 use crate::probe::look;
 use crate::runtime::context::Context;
-use ichor_api::kubernetes::KubernetesReason::PullingImages;
 use ichor_rules::disruption::{duplicate, reported_duplicate};
 
 /// Connects to the machine, and checks that it is the recorded one and has finished booting.
@@ -33,11 +32,8 @@ pub async fn connect(
     machine: &TalosMachine,
 ) -> Result<(Box<Answer>, TalosClient), Obstacle> {
     use BlockedReason::{CredentialsInvalid, IdentityMismatch, NodeUnreachable, OtherMayLeave};
-    if let Some(duplicate) = reported_duplicate(cluster)
-        .map(str::to_owned)
-        .map(duplicate)
-    {
-        return Err(Obstacle::preflight(duplicate));
+    if let Some(other) = reported_duplicate(cluster) {
+        return Err(Obstacle::preflight(duplicate(other.to_owned())));
     }
     let is_managed =
         machine.has_finalizer() && belonging(machine, Some(cluster)) == Belonging::Governed;

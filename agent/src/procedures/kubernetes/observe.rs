@@ -10,20 +10,21 @@ use ichor_k8s::reader::FreshMachines;
 use ichor_rules::disruption::Disruption;
 use ichor_rules::membership::may_be_member;
 use ichor_rules::peers::Peers;
+use ichor_upgrade::Version;
 use ichor_upgrade::kubernetes::{Component, image_version};
 use kube::ResourceExt as _;
 
 use super::decide::{Facts, Found};
 use super::health::{self, not_ready};
 use super::inspect::Inspection;
-use super::orders::{Objects, Orders};
+use super::orders::Objects;
 use super::state::{State, Timer};
 use crate::engine::rollout::Rollout;
 use crate::engine::steps::Run;
 use crate::error::PassError;
-use crate::probe::recovery;
-use crate::probe::{components, control_plane, machines, peers};
+use crate::probe::{components, control_plane, machines, peers, recovery};
 use crate::runtime::context::Context;
+use crate::runtime::time::elapsed;
 use crate::safeguards::{Checked, Safeguards};
 use crate::status::overwrite::{Overwritten, overwritten};
 
@@ -31,7 +32,10 @@ use crate::status::overwrite::{Overwritten, overwritten};
 pub struct Observed {
     pub facts: Facts,
     pub subject: Objects,
-    pub orders: Orders,
+    pub version: Version,
+    /// The components that must have this version afterwards.
+    pub components: &'static [Component],
+    allows_downtime: bool,
     pub inspection: Option<Inspection>,
     /// The configuration to send.
     pub edited: Option<String>,
@@ -51,13 +55,10 @@ impl Observed {
 
     /// Whether the call changes the image of the API server.
     pub fn restarts_api_server(&self) -> bool {
-        let image = self
-            .inspection
-            .as_ref()
-            .and_then(|found| found.images.get(&Component::ApiServer));
+        let found = self.inspection.as_ref();
+        let image = found.and_then(|found| found.images.get(&Component::ApiServer));
         !self.restores_edit
-            && image
-                .is_some_and(|image| image_version(image).as_ref() != Some(&self.orders.version))
+            && image.is_some_and(|image| image_version(image).as_ref() != Some(&self.version))
     }
 }
 
@@ -91,20 +92,17 @@ pub(super) async fn observe(
         machine,
         cluster,
     };
-    let orders = subject.orders(rollout).ok_or(PassError::Gone)?;
+    let orders = rollout.orders(subject.subject()).ok_or(PassError::Gone)?;
+    let (operation, machine) = (&subject.operation, subject.machine.as_ref());
+    let version = operation.kubernetes_target().and_then(|v| v.parse().ok());
+    let version: Version = version.ok_or(PassError::Gone)?;
+    let in_flight = orders.in_flight == Some(true);
 
     let now = ctx.clock.now();
     let mut intent = None;
-    if let Some(machine) = &subject.machine {
-        let is_ours = machine
-            .intent()
-            .is_some_and(|i| i.operation == run.operation.to_string());
-        intent = run
-            .intents
-            .observe(ctx, machine, now)
-            .await?
-            .map(|facts| (facts, is_ours));
-        if orders.in_flight
+    if let Some(machine) = machine {
+        intent = run.observe_intent(ctx, machine, now).await?;
+        if in_flight
             && run.state.overwritten.is_none()
             && let Some(stored) = overwritten(machine)
             && let Ok(key) = ctx.encryption_key().await
@@ -115,29 +113,32 @@ pub(super) async fn observe(
     let waited = run
         .state
         .timers
-        .note(&Timer::InFlight, orders.in_flight && intent.is_none(), now);
+        .note(&Timer::InFlight, in_flight && intent.is_none(), now);
+    let cluster = subject.cluster.as_ref();
+    let is_orphaned = cluster.is_none_or(TalosCluster::is_being_deleted);
+    let orphaned = is_orphaned.then(|| "the TalosCluster was deleted".to_owned());
+    let blocked_for = orders.blocked_since.as_ref().map(elapsed);
     let facts = Facts {
         found: Found::Outdated(None),
         intent,
-        skip: orders.skip.clone(),
-        is_abandoned: subject.operation.skips(name)
-            || subject
-                .machine
-                .as_ref()
-                .is_none_or(TalosMachine::is_being_deleted),
-        is_held: orders.is_held,
+        skip: orders.skip.or(orphaned),
+        is_abandoned: operation.skips(name) || machine.is_none_or(TalosMachine::is_being_deleted),
+        is_held: operation.is_being_deleted() || orders.pause.is_some(),
         awaits_recovery: orders.awaits_recovery,
-        in_flight: orders.in_flight,
+        in_flight,
         lock_held: run.lock.is_held(),
         pulled: run.state.pulled,
-        has_expired: !subject.operation.is_automatic()
-            && orders.blocked_for >= ctx.settings.hold_after,
+        has_expired: !operation.is_automatic()
+            && blocked_for.unwrap_or_default() >= ctx.settings.hold_after,
         is_overdue: waited.is_some_and(|waited| waited >= ctx.settings.configuration_boot),
     };
+    let is_control_plane = machine.is_some_and(TalosMachine::is_control_plane);
     let mut observed = Observed {
         facts,
+        version,
+        components: super::components(operation.kubernetes_step(), is_control_plane),
+        allows_downtime: orders.request.is_override(),
         subject,
-        orders,
         inspection: None,
         edited: None,
         peers,
@@ -159,8 +160,8 @@ pub(super) async fn observe(
     // A container without probes is briefly Ready each time that it starts, even if it then exits.
     let is_stable = ready_for.is_some_and(|time| time >= ctx.settings.configuration_health / 12);
     // A new kubelet may replace the static pods, whose old status stays Ready for some seconds.
-    let may_restart = observed.orders.components == Component::ALL
-        && !observed.orders.awaits_recovery
+    let may_restart = observed.components == Component::ALL
+        && !observed.facts.awaits_recovery
         && waited < Some(ctx.settings.configuration_health / 2);
     observed.facts.found =
         if is_stable && (!may_restart || Box::pin(have_restarted(ctx, &observed)).await) {
@@ -170,7 +171,7 @@ pub(super) async fn observe(
         };
     if observed.facts.lock_held
         && observed.edited.is_some()
-        && observed.orders.components.contains(&Component::Kubelet)
+        && observed.components.contains(&Component::Kubelet)
     {
         observed.baseline = Box::pin(baseline(ctx, &observed.subject)).await?;
     }
@@ -216,17 +217,10 @@ async fn probe(
             "the TalosMachine or its TalosCluster does not exist",
         ));
     };
-    let Orders {
-        components,
-        version,
-        ..
-    } = &observed.orders;
-    let reader = DirectReader::new(
-        ctx.credentials
-            .kubernetes(cluster)
-            .await
-            .map_err(Obstacle::preflight)?,
-    );
+    let (components, version) = (observed.components, &observed.version);
+    let client = ctx.credentials.kubernetes(cluster).await;
+    let client = client.map_err(Obstacle::preflight)?;
+    let reader = DirectReader::new(client.clone());
     let inspection = Inspection::read(ctx, cluster, machine).await?;
     let active = &inspection.configuration;
     state
@@ -259,7 +253,10 @@ async fn probe(
             if machine.is_control_plane() {
                 check_peers(ctx, &reader, cluster, observed).await?;
             }
-            Box::pin(check_safeguards(ctx, cluster, machine, machines, observed)).await
+            let peers = Box::pin(read_peers(ctx, &client, cluster, machine, observed)).await?;
+            let safeguards = Safeguards::of_restart(cluster, machine, machines, &peers);
+            let checked = Box::pin(safeguards.check(ctx, Disruption::Restart)).await;
+            checked.map_err(Obstacle::preflight)
         };
         Found::Outdated(match checked.await {
             Ok(checked) => observed
@@ -299,35 +296,23 @@ async fn check_machine(
     ))
 }
 
-/// Runs the checks for a restart. A skipped control plane is not relied on.
-async fn check_safeguards(
+/// Reads the other control planes for the checks of a restart. A skipped one is not relied on.
+async fn read_peers(
     ctx: &Context,
+    client: &kube::Client,
     cluster: &TalosCluster,
     machine: &TalosMachine,
-    machines: &FreshMachines,
     observed: &Observed,
-) -> Result<Checked, Obstacle> {
+) -> Result<Peers, Obstacle> {
     let mut peers = Peers::default();
     if machine.is_control_plane() {
-        let client = ctx
-            .credentials
-            .kubernetes(cluster)
-            .await
-            .map_err(Obstacle::preflight)?;
-        let config = ctx
-            .credentials
-            .talos(cluster)
-            .await
-            .map_err(Obstacle::preflight)?;
+        let config = ctx.credentials.talos(cluster).await;
+        let config = config.map_err(Obstacle::preflight)?;
         let relied_on = [&observed.peers[..], std::slice::from_ref(machine)].concat();
-        peers = peers::read(ctx, &client, &config, &relied_on, &machine.name_any()).await;
+        peers = peers::read(ctx, client, &config, &relied_on, &machine.name_any()).await;
     }
     peers.needs_only_api_servers = true;
-    let safeguards = Safeguards::of_restart(cluster, machine, machines, &peers);
-    safeguards
-        .check(ctx, Disruption::Restart)
-        .await
-        .map_err(Obstacle::preflight)
+    Ok(peers)
 }
 
 /// Checks that the components of the other control planes can take over. This also verifies the
@@ -338,7 +323,7 @@ async fn check_peers(
     cluster: &TalosCluster,
     observed: &Observed,
 ) -> Result<(), Obstacle> {
-    if observed.peers.is_empty() && !observed.orders.allows_downtime {
+    if observed.peers.is_empty() && !observed.allows_downtime {
         let message = "the upgrade would restart the only API server. To accept that, set spec.rollout.allowDowntime to true";
         return Err(Obstacle::new(DowntimeNotAllowed, message));
     }
@@ -349,7 +334,7 @@ async fn check_peers(
             if inspection.answer.member_id.is_none() {
                 return Err(not_ready("etcd is not healthy"));
             }
-            health::check(reader, &inspection, observed.orders.components, None).await
+            health::check(reader, &inspection, observed.components, None).await
         };
         checked.await.map_err(|why| {
             not_ready(&format!(

@@ -1,18 +1,14 @@
 //! What the current step of a Kubernetes upgrade asks of one machine, and the machine's progress.
 
-use std::time::Duration;
-
 use ichor_api::kubernetes::KubernetesStep;
 use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase;
 use ichor_api::reason::Reason;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_upgrade::Version;
 use ichor_upgrade::kubernetes::Component;
 
 use crate::engine::rollout::{Progress, Rollout, Subject};
 use crate::runtime::context::Context;
-use crate::runtime::time::elapsed;
 use crate::status::events;
 
 /// The objects of one pass.
@@ -21,20 +17,6 @@ pub struct Objects {
     pub name: String,
     pub machine: Option<TalosMachine>,
     pub cluster: Option<TalosCluster>,
-}
-
-pub struct Orders {
-    pub version: Version,
-    /// The components that must have this version afterwards.
-    pub components: &'static [Component],
-    pub in_flight: bool,
-    /// The operation is paused or canceled.
-    pub is_held: bool,
-    pub awaits_recovery: bool,
-    /// Why the operation continues without the machine.
-    pub skip: Option<String>,
-    pub allows_downtime: bool,
-    pub blocked_for: Duration,
 }
 
 /// The components that have the target version after `step`. It includes those of earlier steps,
@@ -58,36 +40,6 @@ impl Objects {
             machine: self.machine.as_ref(),
             cluster: self.cluster.as_ref(),
         }
-    }
-
-    /// What to do with the machine, unless it has finished.
-    pub fn orders(&self, rollout: &dyn Rollout) -> Option<Orders> {
-        let (operation, orders) = (&self.operation, rollout.orders(self.subject())?);
-        let is_orphaned = self
-            .cluster
-            .as_ref()
-            .is_none_or(TalosCluster::is_being_deleted);
-        Some(Orders {
-            version: operation.kubernetes_target()?.parse().ok()?,
-            components: components(
-                operation.kubernetes_step(),
-                self.machine
-                    .as_ref()
-                    .is_some_and(TalosMachine::is_control_plane),
-            ),
-            in_flight: orders.in_flight == Some(true),
-            is_held: operation.is_being_deleted() || orders.pause.is_some(),
-            awaits_recovery: orders.awaits_recovery,
-            skip: orders
-                .skip
-                .or(is_orphaned.then(|| "the TalosCluster was deleted".to_owned())),
-            allows_downtime: orders.request.is_override(),
-            blocked_for: orders
-                .blocked_since
-                .as_ref()
-                .map(elapsed)
-                .unwrap_or_default(),
-        })
     }
 
     /// Stores the machine's progress. Fails with a conflict if its orders may have changed.

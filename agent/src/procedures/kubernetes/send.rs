@@ -8,14 +8,14 @@ use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, IntentStep};
 use ichor_api::machine::{Intent, TalosMachineStatus};
 use ichor_lock::Permit;
-use ichor_talos::{ApplyMode, CallError};
+use ichor_talos::{ApplyMode, CallError, TalosClient};
 
 use super::decide::{Step, next};
 use super::execute::UpgradeComponents;
-use super::inspect::Inspection;
 use super::observe::{Observed, observe};
 use super::state::State;
 use crate::engine::clearance::Clearance;
+use crate::engine::rollout::Checkpoint;
 use crate::engine::send::{Rechecked, Request, Unsent};
 use crate::engine::steps::Run;
 use crate::runtime::context::Context;
@@ -24,8 +24,8 @@ use crate::runtime::errors::without_configuration;
 impl Request for UpgradeComponents<'_> {
     type State = State;
     type Observed = Observed;
-    /// The machine, and its new configuration.
-    type Ready = (Inspection, String);
+    /// The connection, and the current and the new configuration.
+    type Ready = (TalosClient, String, String);
     /// The configuration that was sent and a concurrent one that it overwrote, if any.
     type Response = Option<(String, String)>;
 
@@ -55,24 +55,13 @@ impl Request for UpgradeComponents<'_> {
         before: &Observed,
     ) -> Rechecked<Observed, Self::Ready> {
         let mut now = Box::pin(observe(ctx, self.rollout, self.machine, run)).await?;
-        if let Some(why) = self
-            .rollout
-            .gives_way(
-                ctx,
-                now.subject.subject(),
-                crate::engine::rollout::Checkpoint::Call,
-            )
-            .await
-        {
+        let subject = now.subject.subject();
+        if let Some(why) = self.rollout.gives_way(ctx, subject, Checkpoint::Call).await {
             return Ok((now, Err(Unsent::Refused(BlockedReason::Yielded, why))));
         }
         if now.boot_id() != before.boot_id() {
-            return Ok((
-                now,
-                Err(Unsent::Changed(
-                    "the machine has rebooted or is unreachable".to_owned(),
-                )),
-            ));
+            let why = "the machine has rebooted or is unreachable".to_owned();
+            return Ok((now, Err(Unsent::Changed(why))));
         }
         now.facts.intent = None;
         now.facts.lock_held = true;
@@ -80,7 +69,7 @@ impl Request for UpgradeComponents<'_> {
             next(&now.facts),
             now.inspection.take().zip(now.edited.take()),
         ) {
-            (Step::Send, Some(ready)) => Ok(ready),
+            (Step::Send, Some((found, new))) => Ok((found.talos, found.configuration, new)),
             (step, _) => Err(Unsent::Changed(format!("the next step is now {step:?}"))),
         };
         Ok((now, ready))
@@ -95,22 +84,12 @@ impl Request for UpgradeComponents<'_> {
     }
 
     async fn call(
-        (machine, new): Self::Ready,
+        (client, base, new): Self::Ready,
         permit: Permit<'_>,
         timeout: Duration,
     ) -> Result<Self::Response, CallError> {
-        let result = machine
-            .talos
-            .reconfigure(
-                permit,
-                &machine.configuration,
-                &new,
-                ApplyMode::Now,
-                timeout,
-            )
-            .await;
-        Ok(result
-            .map_err(without_configuration)?
-            .map(|theirs| (new, theirs)))
+        let result = client.reconfigure(permit, &base, &new, ApplyMode::Now, timeout);
+        let overwritten = result.await.map_err(without_configuration)?;
+        Ok(overwritten.map(|theirs| (new, theirs)))
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ichor_api::conditions::{BlockedReason, IntentStep};
 use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase;
+use ichor_api::reason::Reason;
 use ichor_rules::Check;
 use ichor_talos::Stage;
 
@@ -121,28 +122,18 @@ pub struct Limits {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Release the lock, uncordon the Node and retry later.
-    Blocked {
-        reason: BlockedReason,
-        message: String,
-    },
+    Blocked(BlockedReason, String),
     /// Like `Blocked`, but only a resume continues.
-    Pause {
-        reason: BlockedReason,
-        message: String,
-    },
+    Pause(Obstacle),
     Paused,
     /// Wait without the lock, which the configuration procedure needs to stage changes.
-    AwaitStaging {
-        message: String,
-    },
+    AwaitStaging(String),
     AwaitStorage(Obstacle),
     AcquireLock,
     /// Take a slot in the rollout.
     Start,
     /// Finish without rebooting the machine, or without waiting for it.
-    Skip {
-        message: String,
-    },
+    Skip(String),
     Drain,
     Install(InstallStep),
     /// Ask the machine to give up etcd leadership.
@@ -154,29 +145,17 @@ pub enum Step {
         /// The ID of the boot that the call ended.
         boot_id: String,
     },
-    /// Clear the intent of a call that had no effect.
-    WithdrawIntent {
-        why: &'static str,
-    },
+    /// Clear the intent of a call that had no effect. The text is for the log.
+    WithdrawIntent(&'static str),
     /// Wait with the lock held.
-    Wait {
-        message: String,
-    },
+    Wait(String),
     /// Uncordon the Node and wait with the lock held. Workloads use any API server, so they can
     /// start while the control plane's static pods do.
-    AwaitStaticPods {
-        message: String,
-    },
+    AwaitStaticPods(String),
     /// Uncordon the Node and wait without the lock. In a rollout, the machine keeps its slot.
-    AwaitDaemonSets {
-        message: String,
-    },
+    AwaitDaemonSets(String),
     /// Uncordon the Node of a machine that lacks only DaemonSet pods, and stay paused.
     UncordonWhilePaused,
-    /// Pause, because a DaemonSet has not recovered.
-    PauseForDaemonSet {
-        message: String,
-    },
     /// Release the lock and finish.
     End {
         /// `Complete` or `Failed`.
@@ -187,10 +166,11 @@ pub enum Step {
 }
 
 fn blocked(reason: BlockedReason, message: impl Into<String>) -> Step {
-    Step::Blocked {
-        reason,
-        message: message.into(),
-    }
+    Step::Blocked(reason, message.into())
+}
+
+fn pause(reason: impl Into<Reason>, message: impl Into<String>) -> Step {
+    Step::Pause(Obstacle::new(reason, message))
 }
 
 fn end(phase: OperationPhase, message: impl Into<String>) -> Step {
@@ -216,7 +196,7 @@ pub fn next(s: &Snapshot) -> Step {
         );
     }
     if let Some(message) = s.skip.clone() {
-        return Step::Skip { message };
+        return Step::Skip(message);
     }
     if let Some(why) = &s.impossible {
         return end(OperationPhase::Failed, why);
@@ -236,7 +216,7 @@ pub fn next(s: &Snapshot) -> Step {
                 "{} was skipped, because it needs no installation",
                 s.machine
             );
-            return Step::Skip { message };
+            return Step::Skip(message);
         }
         _ => {}
     }
@@ -248,34 +228,22 @@ pub fn next(s: &Snapshot) -> Step {
             | Step::Send
             | Step::Install(InstallStep::Pin | InstallStep::Install)
     );
+    let (has_expired, limit) = (s.waited >= s.limits.begin, minutes(s.limits.begin));
+    let expired = |cause: &str| format!("paused after being blocked for {limit}: {cause}");
     match step {
-        Step::Install(InstallStep::Block(mut refusal)) if s.waited >= s.limits.begin => {
-            refusal.message = format!(
-                "paused after being blocked for {}: {}",
-                minutes(s.limits.begin),
-                refusal.message
-            );
-            Step::Install(InstallStep::Expire(refusal))
+        Step::Install(InstallStep::Block(refusal)) if has_expired => {
+            pause(refusal.reason, expired(&refusal.message))
         }
-        Step::Blocked { reason, message }
-            if s.waited >= s.limits.begin && reason != BlockedReason::Yielded =>
-        {
-            Step::Pause {
-                reason,
-                message: format!(
-                    "paused after being blocked for {}: {message}",
-                    minutes(s.limits.begin)
-                ),
-            }
+        Step::Blocked(reason, message) if has_expired && reason != BlockedReason::Yielded => {
+            pause(reason, expired(&message))
         }
         // The limit was reached while no agent ran.
-        _ if s.waited >= s.limits.begin && !matches!(step, Step::Pause { .. }) => Step::Pause {
-            reason: BlockedReason::Held,
-            message: format!(
-                "the request was blocked for more than {} and needs to be confirmed again",
-                minutes(s.limits.begin)
+        _ if has_expired && !matches!(step, Step::Pause(_)) => pause(
+            BlockedReason::Held,
+            format!(
+                "the request was blocked for more than {limit} and needs to be confirmed again"
             ),
-        },
+        ),
         _ if disrupts && !s.lock_held => Step::AcquireLock,
         _ if disrupts && !s.started => Step::Start,
         step => step,
@@ -286,7 +254,7 @@ fn begin(s: &Snapshot) -> Step {
     if let Some((intent, _)) = &s.intent {
         // The request is the staging that this reboot waits for.
         if let (IntentStep::Configure, Some(message)) = (intent.call, s.staging.clone()) {
-            return Step::AwaitStaging { message };
+            return Step::AwaitStaging(message);
         }
         return blocked(
             BlockedReason::OutcomeUnknown,
@@ -339,15 +307,10 @@ fn begin(s: &Snapshot) -> Step {
         );
     }
     if let Some(message) = s.staging.clone() {
-        return Step::AwaitStaging { message };
+        return Step::AwaitStaging(message);
     }
     match &s.drain {
-        DrainFact::TimedOut { message } => {
-            return Step::Pause {
-                reason: BlockedReason::DrainFailed,
-                message: message.clone(),
-            };
-        }
+        DrainFact::TimedOut { message } => return pause(BlockedReason::DrainFailed, message),
         DrainFact::Blocked { message } => {
             if s.waited >= s.limits.begin {
                 return blocked(BlockedReason::DrainFailed, message);
@@ -387,9 +350,7 @@ fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
         return Step::Install(install::settle(intent, evidence));
     }
     if intent.never_sent {
-        return Step::WithdrawIntent {
-            why: "the request was never sent",
-        };
+        return Step::WithdrawIntent("the request was never sent");
     }
     let sent_to = intent.boot_id.clone().unwrap_or_default();
     let seen = match &s.seen {
@@ -399,17 +360,13 @@ fn settle(s: &Snapshot, intent: &IntentFacts) -> Step {
     // The call can no longer be sent.
     let over = intent.settle_due && !intent.sender_may_live;
     if over && !intent.accepted && seen == Some((true, true)) {
-        return Step::WithdrawIntent {
-            why: "the machine is still running after the request's deadline",
-        };
+        return Step::WithdrawIntent("the machine is still running after the request's deadline");
     }
     if intent.accepted || over || seen.is_some_and(|(same_boot, _)| !same_boot) {
         return Step::Left { boot_id: sent_to };
     }
-    Step::Wait {
-        message: "the request got no response; checking whether the machine acted on it, which can take a few minutes"
-            .to_owned(),
-    }
+    let message = "the request got no response; checking whether the machine acted on it, which can take a few minutes";
+    Step::Wait(message.to_owned())
 }
 
 /// Checks whether the reboot or shutdown has finished. `left` is the boot that it should end.
@@ -431,12 +388,10 @@ fn back(s: &Snapshot, left: &str) -> Step {
             } else {
                 ""
             };
-            return Step::Wait {
-                message: format!(
-                    "request sent; the machine is in the Talos stage {}{hangs}",
-                    answer.stage
-                ),
-            };
+            return Step::Wait(format!(
+                "request sent; the machine is in the Talos stage {}{hangs}",
+                answer.stage
+            ));
         }
         _ if let InstallFact::Failed(failure) = &s.install => {
             return Step::Install(InstallStep::Pause(failure.clone()));
@@ -506,7 +461,7 @@ fn back(s: &Snapshot, left: &str) -> Step {
         Seen::Other(why) | Seen::Silent(why) | Seen::Refuses(why) => why.clone(),
     };
     if let Some(message) = s.skip.clone() {
-        return Step::Skip { message };
+        return Step::Skip(message);
     }
     if s.cancelled || s.impossible.is_some() {
         let why = s
@@ -528,9 +483,9 @@ fn back(s: &Snapshot, left: &str) -> Step {
     if recovered {
         // The machine may go down again meanwhile, for example for its rollback.
         return match s.daemon_sets.clone() {
-            DaemonSetFact::Failed(message) => Step::PauseForDaemonSet { message },
-            DaemonSetFact::Starting(message) => Step::AwaitDaemonSets { message },
-            _ if s.away < s.limits.come_back => Step::AwaitDaemonSets { message: missing },
+            DaemonSetFact::Failed(message) => pause(Reason::DaemonSetNotReady, message),
+            DaemonSetFact::Starting(message) => Step::AwaitDaemonSets(message),
+            _ if s.away < s.limits.come_back => Step::AwaitDaemonSets(missing),
             _ => unhealthy(s, &missing),
         };
     }
@@ -538,9 +493,9 @@ fn back(s: &Snapshot, left: &str) -> Step {
         return unhealthy(s, &missing);
     }
     if accepts_pods {
-        return Step::AwaitStaticPods { message: missing };
+        return Step::AwaitStaticPods(missing);
     }
-    Step::Wait { message: missing }
+    Step::Wait(missing)
 }
 
 fn unhealthy(s: &Snapshot, missing: &str) -> Step {
@@ -560,10 +515,7 @@ fn unhealthy(s: &Snapshot, missing: &str) -> Step {
         ""
     };
     let (machine, limit) = (&s.machine, minutes(s.limits.come_back));
-    Step::Pause {
-        reason,
-        message: format!(
-            "{machine} is not healthy {limit} after the request ({missing}){cordon}{firmware}"
-        ),
-    }
+    let message =
+        format!("{machine} is not healthy {limit} after the request ({missing}){cordon}{firmware}");
+    pause(reason, message)
 }

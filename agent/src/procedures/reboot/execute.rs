@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ichor_api::conditions::BlockedReason;
+use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::OperationPhase::{self, Complete, Paused, Pending, Running};
 
 use super::assess::node_ready;
@@ -102,15 +103,12 @@ fn halt(observed: &Observed, step: &Step) -> Option<Step> {
     let only_records = matches!(
         step,
         Step::End { .. }
-            | Step::Skip { .. }
+            | Step::Skip(..)
             | Step::Left { .. }
             | Step::Paused
             | Step::Install(InstallStep::Pause(_))
     );
-    (!has_begun && !only_records).then(|| Step::Blocked {
-        reason: hold.reason(),
-        message: hold.to_string(),
-    })
+    (!has_begun && !only_records).then(|| Step::Blocked(hold.reason(), hold.to_string()))
 }
 
 async fn execute(
@@ -123,28 +121,19 @@ async fn execute(
     let soon = Outcome::After(retry.min(Duration::from_secs(2)));
     let in_flight = observed.orders.in_flight == Some(true);
     match step {
-        Step::Blocked {
-            reason: BlockedReason::EtcdUnhealthy,
-            ..
-        } if observed.is_sole_voter && observed.operation.is_automatic() => {
+        Step::Blocked(BlockedReason::EtcdUnhealthy, _)
+            if observed.is_sole_voter && observed.operation.is_automatic() =>
+        {
             let message = "this is the only control plane, so the Kubernetes API would be down too. To accept that, set spec.rollout.allowDowntime to true";
-            block(
-                ctx,
-                run,
-                observed,
-                Pending,
-                Reason::DowntimeNotAllowed,
-                message,
-            )
-            .await
+            let cause = Obstacle::new(Reason::DowntimeNotAllowed, message);
+            block(ctx, run, observed, Pending, &cause).await
         }
-        Step::Blocked { reason, message } => {
-            let outcome = block(ctx, run, observed, Pending, reason.into(), &message).await?;
-            Ok(run.await_recovery(ctx, reason.into()).unwrap_or(outcome))
+        Step::Blocked(reason, message) => {
+            let cause = Obstacle::new(reason, message);
+            let outcome = block(ctx, run, observed, Pending, &cause).await?;
+            Ok(run.await_recovery(ctx, cause.reason).unwrap_or(outcome))
         }
-        Step::Pause { reason, message } => {
-            block(ctx, run, observed, Paused, reason.into(), &message).await
-        }
+        Step::Pause(cause) => block(ctx, run, observed, Paused, &cause).await,
         Step::Paused if in_flight => {
             let (phase, message) = match observed.snapshot.left_boot {
                 Some(_) => (Running, "request sent; waiting for the machine"),
@@ -153,7 +142,8 @@ async fn execute(
                     "the rollout was paused before the request was sent",
                 ),
             };
-            block(ctx, run, observed, phase, Reason::RolloutPaused, message).await
+            let cause = Obstacle::new(Reason::RolloutPaused, message);
+            block(ctx, run, observed, phase, &cause).await
         }
         Step::Paused => {
             run.release(ctx).await;
@@ -165,19 +155,12 @@ async fn execute(
                 run.state.drain.restart();
                 return Ok(Outcome::Again);
             };
-            block(
-                ctx,
-                run,
-                observed,
-                Pending,
-                refusal.reason,
-                &refusal.message,
-            )
-            .await?;
+            block(ctx, run, observed, Pending, &refusal).await?;
             Ok(soon)
         }
-        Step::Skip { message } => {
-            block(ctx, run, observed, Complete, Reason::Skipped, &message).await?;
+        Step::Skip(message) => {
+            let cause = Obstacle::new(Reason::Skipped, &message);
+            block(ctx, run, observed, Complete, &cause).await?;
             warn(ctx, observed, Reason::Skipped, &message).await;
             Ok(Outcome::Done)
         }
@@ -188,10 +171,11 @@ async fn execute(
                 status.obstacle = obstacle;
             })
             .await?;
-            block(ctx, run, observed, Pending, wait.reason, &wait.message).await
+            block(ctx, run, observed, Pending, &wait).await
         }
-        Step::AwaitStaging { message } => {
-            block(ctx, run, observed, Running, Reason::Staging, &message).await?;
+        Step::AwaitStaging(message) => {
+            let cause = Obstacle::new(Reason::Staging, message);
+            block(ctx, run, observed, Running, &cause).await?;
             Ok(soon)
         }
         Step::AcquireLock => {
@@ -199,24 +183,25 @@ async fn execute(
                 failpoint::hit("reboot-after-acquire");
                 return Ok(Outcome::Again);
             };
-            let reason = refused.reason.into();
+            let cause = Obstacle::new(refused.reason, refused.message);
             if in_flight && refused.reason == BlockedReason::ClusterLockHeld {
                 // The holder may be another agent that is about to reboot this machine, so it keeps its slot.
-                report(ctx, observed, Running, reason, &refused.message).await?;
+                report(ctx, observed, Running, cause.reason, &cause.message).await?;
             } else {
-                block(ctx, run, observed, Pending, reason, &refused.message).await?;
+                block(ctx, run, observed, Pending, &cause).await?;
             }
             Ok(Outcome::After(refused.again))
         }
         Step::Drain => {
             if let Some(message) = Box::pin(forecast(ctx, run, observed)).await? {
-                return block(ctx, run, observed, Paused, Reason::DrainFailed, &message).await;
+                let cause = Obstacle::new(Reason::DrainFailed, message);
+                return block(ctx, run, observed, Paused, &cause).await;
             }
             let outcome = Box::pin(drain(ctx, run, observed)).await?;
             if run.state.drained
                 && let Err(gate) = observed.rollout.after_drain(ctx, observed.subject()).await
             {
-                return block(ctx, run, observed, Pending, gate.reason, &gate.message).await;
+                return block(ctx, run, observed, Pending, &gate).await;
             }
             Ok(outcome)
         }
@@ -251,7 +236,7 @@ async fn execute(
             }
         }
         Step::Left { boot_id } => record_sent(ctx, run, observed, &boot_id).await,
-        Step::WithdrawIntent { why } => {
+        Step::WithdrawIntent(why) => {
             tracing::info!(
                 operation = observed.operation.metadata.name,
                 why,
@@ -260,7 +245,7 @@ async fn execute(
             let machine = observed.machine.as_ref().ok_or(PassError::Gone)?;
             run.settle(ctx, machine, |_| {}).await
         }
-        Step::Wait { message } => {
+        Step::Wait(message) => {
             let status = report(ctx, observed, Running, Reason::ComingBack, &message);
             run.wait(ctx, status, WhileWaiting::Keep { completes: true })
                 .await?;
@@ -269,13 +254,13 @@ async fn execute(
             let left = observed.snapshot.left_boot.as_deref().or(sent_to);
             Ok(await_boot(ctx, observed, left.unwrap_or_default()).await)
         }
-        Step::AwaitStaticPods { message } => {
+        Step::AwaitStaticPods(message) => {
             if let Err(error) = undo_cordon(observed).await {
                 tracing::warn!(%error, "failed to uncordon the Node; the next pass tries again");
             }
-            Box::pin(execute(ctx, run, observed, Step::Wait { message })).await
+            Box::pin(execute(ctx, run, observed, Step::Wait(message))).await
         }
-        Step::AwaitDaemonSets { message } => {
+        Step::AwaitDaemonSets(message) => {
             undo_cordon(observed).await?;
             let status = report(ctx, observed, Running, Reason::AwaitingDaemonSets, &message);
             run.wait(ctx, status, WhileWaiting::Release).await?;
@@ -284,10 +269,6 @@ async fn execute(
         Step::UncordonWhilePaused => {
             undo_cordon(observed).await?;
             Box::pin(execute(ctx, run, observed, Step::Paused)).await
-        }
-        Step::PauseForDaemonSet { message } => {
-            let reason = Reason::DaemonSetNotReady;
-            block(ctx, run, observed, Paused, reason, &message).await
         }
         Step::End {
             phase,
@@ -320,17 +301,15 @@ async fn execute(
 
 /// Records the DaemonSets to wait for after the reboot. Only a working Node has any.
 async fn note_daemon_sets(ctx: &Context, observed: &mut Observed) -> Result<(), PassError> {
-    if !observed.snapshot.shutdown {
-        observed.baseline = Box::pin(baseline::read(ctx, observed)).await?;
-    }
-    if observed.snapshot.shutdown || observed.snapshot.node_ready != Some(true) {
+    if observed.snapshot.shutdown {
         return Ok(());
     }
-    let running = observed
-        .baseline
-        .as_ref()
-        .map(|record| record.daemon_sets.clone())
-        .unwrap_or_default();
+    observed.baseline = Box::pin(baseline::read(ctx, observed)).await?;
+    if observed.snapshot.node_ready != Some(true) {
+        return Ok(());
+    }
+    let recorded = observed.baseline.as_ref();
+    let running = recorded.map_or_else(Vec::new, |record| record.daemon_sets.clone());
     if observed.entry().map_or(&[][..], |entry| &entry.daemon_sets) != running {
         let name = &observed.snapshot.machine;
         let mut progress = Progress::new(name, Running, Reason::Drain, "requesting the reboot");
@@ -356,7 +335,7 @@ pub(super) async fn not_sent(
         BlockedReason::ReadsTooSlow if observed.operation.is_automatic() => Pending,
         _ => Paused,
     };
-    block(ctx, run, observed, phase, reason.into(), &why).await
+    block(ctx, run, observed, phase, &Obstacle::new(reason, why)).await
 }
 
 /// Records that the call took effect and ends the boot `boot_id`.
@@ -386,8 +365,7 @@ pub(super) async fn block(
     run: &mut Run<State>,
     observed: &Observed,
     phase: OperationPhase,
-    reason: Reason,
-    message: &str,
+    cause: &Obstacle,
 ) -> Result<Outcome, PassError> {
     let is_unsent = observed.snapshot.left_boot.is_none() && observed.snapshot.intent.is_none();
     if is_unsent && observed.orders.in_flight == Some(true) {
@@ -395,7 +373,7 @@ pub(super) async fn block(
         run.state.drained = false;
         let _ = undo_cordon(observed).await;
     }
-    let status = report(ctx, observed, phase, reason, message);
+    let status = report(ctx, observed, phase, cause.reason, &cause.message);
     let outcome = run.block(ctx, status).await?;
     run.state.was_paused |= phase == Paused;
     if is_unsent {

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ichor_api::installation::Installation;
 use ichor_api::machine::{EntryState, MachineIdentity};
 use ichor_api::operation::{NodeAction, OperationMachine, OperationPhase};
 use ichor_api::recovery::Recovery;
 use ichor_api::rollout::AwaitedDaemonSet;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation, names};
 use ichor_machine_config::boot::is_reverting;
+use ichor_machine_config::on_record;
 use ichor_rollout::Hold;
 use ichor_rules::Check;
 use ichor_rules::availability::{Repair, Symptoms};
@@ -24,8 +26,7 @@ use super::decide::{DaemonSetFact, InstallFact, Limits, MemberError, Seen, Snaps
 use super::expiry::has_expired;
 use super::state::{State, Timer};
 use super::{daemon_sets, install};
-use crate::engine::rollout::Staging;
-use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Rollout, Subject};
+use crate::engine::rollout::{BootOutcome, Checkpoint, Orders, Rollout, Staging, Subject};
 use crate::engine::steps::Run;
 use crate::error::PassError;
 use crate::probe::etcd::{self, History, Observation};
@@ -77,6 +78,10 @@ impl Inputs {
     /// The machine's entry in the operation's status.
     pub fn entry(&self) -> Option<&OperationMachine> {
         self.operation.entry(&self.snapshot.machine)
+    }
+
+    pub fn installation(&self) -> Option<&Installation> {
+        self.machine.as_ref()?.installation()
     }
 
     pub fn priority(&self) -> Priority {
@@ -277,11 +282,7 @@ async fn probe(
     let (Some(found), Some(of)) = (&observed.machine, &observed.cluster) else {
         return Ok(());
     };
-    let (rollout, operation, request) = (
-        Arc::clone(&observed.rollout),
-        &observed.operation,
-        &observed.orders.request,
-    );
+    let (operation, request) = (&observed.operation, &observed.orders.request);
     let snapshot = &mut observed.snapshot;
     let config = ctx.credentials.talos(of).await;
     let kubernetes = ctx.credentials.kubernetes(of).await;
@@ -326,15 +327,12 @@ async fn probe(
     let repairs_sole_voter =
         is_repair && found.is_control_plane() && etcd::asked(machines).len() == 1;
     snapshot.drained |= is_repair && snapshot.node_ready != Some(true);
-    snapshot.seen = identify(
-        found,
-        target,
-        if repairs_sole_voter {
-            &NodeFact::NotAsked
-        } else {
-            &node
-        },
-    );
+    let relied_on = if repairs_sole_voter {
+        &NodeFact::NotAsked
+    } else {
+        &node
+    };
+    snapshot.seen = identify(found, target, relied_on);
     // Unlike a control plane, whose etcd member may still vote, a stuck worker must not keep a rollout's lock.
     if let Seen::Machine(answer) = &snapshot.seen
         && snapshot.left_boot.as_ref() == Some(&answer.boot_id)
@@ -349,7 +347,7 @@ async fn probe(
         ));
     }
     if let (Some(left), false) = (&snapshot.left_boot, snapshot.shutdown) {
-        snapshot.boot = rollout.after_reboot(found, left);
+        snapshot.boot = observed.rollout.after_reboot(found, left);
         if matches!(
             (&snapshot.boot, &snapshot.seen),
             (BootOutcome::Verifying(_), Seen::Machine(_))
@@ -395,26 +393,22 @@ async fn probe(
     } else {
         (snapshot.member, snapshot.static_pods) = (Ok(()), None);
     }
-    let own = run.operation.to_string();
-    let intent = found.intent();
-    let ours = intent.is_some_and(|intent| intent.operation == own);
-    let facts = run.intents.observe(ctx, found, now).await?;
-    snapshot.intent = facts.map(|facts| (facts, ours));
+    snapshot.intent = run.observe_intent(ctx, found, now).await?;
     if is_starting {
-        let member_id = match &snapshot.seen {
-            Seen::Machine(answer) => answer.member_id,
+        let answer = match &snapshot.seen {
+            Seen::Machine(answer) => Some(answer),
             _ => None,
         };
+        let member_id = answer.and_then(|answer| answer.member_id);
         // The tool that has cordoned this control plane continues with the next one once this one is
         // Ready. Only an operation for this machine alone may reboot it meanwhile.
         let is_one_of_several = operation.entries().len() > 1;
-        if let (Ok(client), true) = (
-            &kubernetes,
-            found.is_control_plane()
-                && is_one_of_several
-                && !is_repair
-                && etcd::asked(machines).len() > 1,
-        ) {
+        if let Ok(client) = &kubernetes
+            && found.is_control_plane()
+            && is_one_of_several
+            && !is_repair
+            && etcd::asked(machines).len() > 1
+        {
             peers.concerns.extend(maintenance(client, found).await);
         }
         let may_be_last = found.consents(names::ALLOW_LAST_WORKER);
@@ -454,11 +448,11 @@ async fn probe(
                 machine: Some(found),
                 cluster: Some(of),
             };
-            let boot = match &snapshot.seen {
-                Seen::Machine(answer) => Some(answer.boot_id.as_str()),
-                _ => None,
-            };
-            match rollout.before_reboot(ctx, timer, subject, machines, boot) {
+            let boot = answer.map(|answer| answer.boot_id.as_str());
+            match observed
+                .rollout
+                .before_reboot(ctx, timer, subject, machines, boot)
+            {
                 Staging::Settled => {}
                 Staging::Awaited(message) => snapshot.staging = Some(message),
                 Staging::Impossible(message) => {
@@ -466,9 +460,9 @@ async fn probe(
                 }
             }
         }
-        let status = found.status.iter();
-        let mut given = status.flat_map(|status| &status.configuration);
-        let tries = given.any(|own| own.state == EntryState::Tried);
+        let tries = on_record(found)
+            .iter()
+            .any(|e| e.state == EntryState::Tried);
         // Talos has ended an older trial, whatever the status says.
         let tried = lasted(run, Timer::Trial, tries, now);
         snapshot.tries = tries && tried < ctx.settings.configuration_trial;

@@ -133,23 +133,20 @@ fn only_an_unblocked_operation_takes_the_lock() {
     };
     assert!(matches!(
         next(&refused),
-        Step::Blocked {
-            reason: BlockedReason::EtcdUnhealthy,
-            ..
-        }
+        Step::Blocked(BlockedReason::EtcdUnhealthy, _)
     ));
     // A request that is an hour old must not proceed unattended.
     let late = Snapshot {
         waited: 60 * MINUTE,
         ..refused
     };
-    assert!(matches!(next(&late), Step::Pause { .. }));
+    assert!(matches!(next(&late), Step::Pause(..)));
 }
 
 #[test]
 fn call_is_resent_only_if_the_first_cannot_take_effect() {
     let step = next(&sent(|_| {}));
-    assert!(matches!(step, Step::Wait { .. }), "{step:?}");
+    assert!(matches!(step, Step::Wait(..)), "{step:?}");
     let left = Step::Left {
         boot_id: "boot-1".to_owned(),
     };
@@ -160,7 +157,7 @@ fn call_is_resent_only_if_the_first_cannot_take_effect() {
     };
     assert_eq!(next(&rebooted), left);
     for withdrawn in [sent(|i| i.never_sent = true), sent(|i| i.settle_due = true)] {
-        assert!(matches!(next(&withdrawn), Step::WithdrawIntent { .. }));
+        assert!(matches!(next(&withdrawn), Step::WithdrawIntent(..)));
     }
     // The machine is stopping its pods, which outlasts the call's deadline.
     let going = Snapshot {
@@ -173,7 +170,7 @@ fn call_is_resent_only_if_the_first_cannot_take_effect() {
         i.settle_due = true;
         i.sender_may_live = true;
     }));
-    assert!(matches!(step, Step::Wait { .. }), "{step:?}");
+    assert!(matches!(step, Step::Wait(..)), "{step:?}");
 }
 
 #[test]
@@ -193,14 +190,14 @@ fn reboot_completes_when_node_and_member_are_healthy_in_a_new_boot() {
         },
     ];
     for mut s in not_yet {
-        assert!(matches!(next(&s), Step::Wait { .. }), "{s:?}");
+        assert!(matches!(next(&s), Step::Wait(..)), "{s:?}");
         s.away = 15 * MINUTE;
         let step = next(&s);
         let same_boot = s.seen == answers("boot-1");
         // If the machine never rebooted, the operation fails and uncordons the Node.
         let failed = ends(&step) == Some((OperationPhase::Failed, true));
         assert_eq!(failed, same_boot, "{step:?}");
-        assert_eq!(matches!(step, Step::Pause { .. }), !same_boot, "{step:?}");
+        assert_eq!(matches!(step, Step::Pause(..)), !same_boot, "{step:?}");
         // A paused operation still completes automatically.
         s.paused = true;
         s.seen = answers("boot-2");
@@ -218,8 +215,8 @@ fn shutdown_completes_when_the_machine_is_off_and_keeps_the_cordon() {
     };
     let step = next(&off(Some(false)));
     assert_eq!(ends(&step), Some((OperationPhase::Complete, false)));
-    assert!(matches!(next(&off(Some(true))), Step::Wait { .. }));
-    assert!(matches!(next(&off(None)), Step::Wait { .. }));
+    assert!(matches!(next(&off(Some(true))), Step::Wait(..)));
+    assert!(matches!(next(&off(None)), Step::Wait(..)));
 }
 
 #[test]
@@ -245,7 +242,7 @@ fn cancellation_ends_the_operation_and_uncordons_the_node() {
             away: MINUTE,
             ..told(seen)
         };
-        assert!(matches!(next(&going), Step::Wait { .. }));
+        assert!(matches!(next(&going), Step::Wait(..)));
     }
     let slow = Snapshot {
         away: 20 * MINUTE,
@@ -257,7 +254,7 @@ fn cancellation_ends_the_operation_and_uncordons_the_node() {
         cancelled: true,
         ..sent(|_| {})
     };
-    assert!(matches!(next(&unsettled), Step::Wait { .. }));
+    assert!(matches!(next(&unsettled), Step::Wait(..)));
 }
 
 #[test]
@@ -277,12 +274,12 @@ fn other_activity_on_the_machine_is_not_interrupted() {
         tries: true,
         ..ready()
     };
-    assert!(matches!(next(&tries), Step::Blocked { .. }));
+    assert!(matches!(next(&tries), Step::Blocked(..)));
     // Nor is a call that a removal sent. This operation can still be canceled, and stays paused if
     // it was paused.
     let mut s = sent(|_| {});
     s.intent = s.intent.map(|(intent, _)| (intent, false));
-    assert!(matches!(next(&s), Step::Blocked { .. }));
+    assert!(matches!(next(&s), Step::Blocked(..)));
     s.paused = true;
     assert_eq!(next(&s), Step::Paused);
     s.cancelled = true;
@@ -300,7 +297,7 @@ fn permanently_blocked_drain_pauses_the_operation() {
     };
     assert_eq!(next(&s), Step::Drain);
     s.waited = 60 * MINUTE;
-    assert!(matches!(next(&s), Step::Pause { .. }));
+    assert!(matches!(next(&s), Step::Pause(..)));
 }
 
 #[test]
@@ -321,7 +318,7 @@ fn blocked_drain_yields_to_its_rival() {
         ..ready()
     };
     for snapshot in [free, blocked] {
-        let Step::Blocked { reason, message } = next(&snapshot) else {
+        let Step::Blocked(reason, message) = next(&snapshot) else {
             panic!("{:?}", next(&snapshot));
         };
         assert_eq!(reason, BlockedReason::Yielded);
@@ -349,10 +346,7 @@ fn a_machine_takes_its_slot_under_the_lock_before_any_disruption() {
     };
     assert!(matches!(
         next(&displaced),
-        Step::Blocked {
-            reason: BlockedReason::Yielded,
-            ..
-        }
+        Step::Blocked(BlockedReason::Yielded, _)
     ));
 }
 
@@ -364,7 +358,7 @@ fn a_machine_that_may_still_go_down_is_not_skipped() {
                 skip: Some(String::new()),
                 ..s
             }),
-            Step::Skip { .. }
+            Step::Skip(..)
         )
     };
     let leaving = Snapshot {
@@ -390,9 +384,7 @@ fn the_request_that_stages_the_configuration_is_a_wait_and_not_a_block() {
             .map(|(intent, _)| (intent, false)),
         ..ready()
     };
-    let wait = Step::AwaitStaging {
-        message: message.clone(),
-    };
+    let wait = Step::AwaitStaging(message.clone());
     assert_eq!(next(&staging(IntentStep::Configure)), wait);
     assert_ne!(next(&staging(IntentStep::Reset)), wait);
 }

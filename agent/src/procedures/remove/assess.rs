@@ -92,7 +92,6 @@ pub(crate) fn machine_facts(machine: &TalosMachine) -> MachineFacts {
     }
     MachineFacts {
         name: machine.metadata.name.clone().unwrap_or_default(),
-        namespace: machine.metadata.namespace.clone().unwrap_or_default(),
         address: machine.spec.address.clone(),
         role: machine.spec.role,
         identity,

@@ -60,16 +60,11 @@ pub fn next(s: &Snapshot) -> Step {
         _ => {}
     }
     let teardown = is_teardown(s);
-    if !past_leave(s)
-        && !teardown
-        && let Some(step) = taken_back_or_held(s)
-    {
+    let can_refuse = !past_leave(s) && !teardown;
+    if can_refuse && let Some(step) = taken_back_or_held(s) {
         return step;
     }
     if s.machine.identity.node_id.is_none() {
-        if teardown {
-            return let_go(s, LetGo::NeverSeen);
-        }
         return never_identified(s);
     }
     if s.machine.did(RemovalStep::Confirm) {
@@ -106,18 +101,14 @@ pub fn next(s: &Snapshot) -> Step {
     {
         return step;
     }
-    // Check the rules before locking, so that only a removal that would pass takes the lock.
-    if !past_leave(s)
-        && !teardown
-        && let Some(step) = refused(s)
-    {
-        return new_member(s).unwrap_or(step);
-    }
-    if let DrainFact::TimedOut { message } = &s.drain
-        && !past_leave(s)
-        && !teardown
-    {
-        return blocked(BlockedReason::DrainFailed, message.clone());
+    if can_refuse {
+        // Check the rules before locking, so that only a removal that would pass takes the lock.
+        if let Some(step) = refused(s) {
+            return new_member(s).unwrap_or(step);
+        }
+        if let DrainFact::TimedOut { message } = &s.drain {
+            return blocked(BlockedReason::DrainFailed, message.clone());
+        }
     }
     let step = if teardown {
         reset(s)
@@ -195,7 +186,7 @@ fn taken_back_or_held(s: &Snapshot) -> Option<Step> {
 /// etcd member at its address is removed by ID. If it responds, it has another owner or has not
 /// been probed yet, so the machine and its member keep running.
 fn never_identified(s: &Snapshot) -> Step {
-    if !s.machine.is_control_plane() || matches!(s.target, TargetFact::Answers(_)) {
+    if is_teardown(s) || !s.machine.is_control_plane() || s.target.answer().is_some() {
         return let_go(s, LetGo::NeverSeen);
     }
     // The cluster has no other machine, so a member list will never be available.
@@ -303,16 +294,12 @@ fn leave(s: &Snapshot) -> Step {
             boot_id: boot_id(s),
         };
     };
-    let recorded = s.machine.member_id();
-    if Some(member.id) != recorded {
+    if Some(member.id) != s.machine.member_id() {
         return joined_again(s, members, member);
     }
-    let by_id = Step::Send(Call::RemoveMember {
-        member_id: member.id,
-    });
+    let (member_id, recorded) = (member.id, &s.machine.identity);
     let belongs = looks_like_target(s, member)
-        || (s.machine.identity.etcd_member_name.is_none()
-            && s.machine.identity.etcd_peer_urls.is_empty());
+        || (recorded.etcd_member_name.is_none() && recorded.etcd_peer_urls.is_empty());
     match &s.target {
         TargetFact::Answers(answer)
             if !s.machine.leave_by_id && answer.member_id == Some(member.id) =>
@@ -320,9 +307,7 @@ fn leave(s: &Snapshot) -> Step {
             if answer.leads && !s.forfeit_tried {
                 return Step::Forfeit;
             }
-            Step::Send(Call::LeaveEtcd {
-                member_id: member.id,
-            })
+            Step::Send(Call::LeaveEtcd { member_id })
         }
         TargetFact::Silent { why } if !s.dead => blocked(
             BlockedReason::NodeUnreachable,
@@ -332,17 +317,13 @@ fn leave(s: &Snapshot) -> Step {
                 minutes(s.limits.dead_after)
             ),
         ),
-        _ if belongs => by_id,
+        _ if belongs => Step::Send(Call::RemoveMember { member_id }),
         _ => blocked(
             BlockedReason::IdentityMismatch,
             format!(
                 "etcd member {member} was not removed: it has this machine's recorded ID, but neither its name ({}) nor its address. \
                  Cancel the removal so that Ichor identifies the member again",
-                s.machine
-                    .identity
-                    .etcd_member_name
-                    .as_deref()
-                    .unwrap_or("none")
+                recorded.etcd_member_name.as_deref().unwrap_or("none")
             ),
         ),
     }
@@ -399,11 +380,8 @@ fn reset(s: &Snapshot) -> Step {
                         ),
                     );
                 }
-                let rebooted = s
-                    .machine
-                    .leave_boot_id
-                    .as_ref()
-                    .is_some_and(|boot| *boot != answer.boot_id);
+                let left_in = s.machine.leave_boot_id.as_ref();
+                let rebooted = left_in.is_some_and(|boot| *boot != answer.boot_id);
                 if rebooted && !etcd_cannot_start(answer) {
                     return blocked(
                         BlockedReason::Rejoining,
@@ -490,12 +468,12 @@ fn finish(s: &Snapshot) -> Step {
             ClusterState::TeardownReset { .. } | ClusterState::TeardownOrphan { .. }
         )
     {
-        let (members, etcd) = match (listed_members(s), &s.etcd) {
-            (Ok(members), Some(etcd)) => (members, etcd),
-            (Err(step), _) => return step,
-            (Ok(_), None) => return Step::Finish,
+        let members = match listed_members(s) {
+            Ok(members) => members,
+            Err(step) => return step,
         };
-        if let Some(member) = own_member(s, members)
+        if let Some(etcd) = &s.etcd
+            && let Some(member) = own_member(s, members)
             && is_own(s, members, member)
         {
             return last_leave(s, etcd, member.id);

@@ -19,9 +19,8 @@ use crate::probe::facts::{DrainFact, NodeFact, TargetFact};
 use crate::probe::node::own_namespace;
 use crate::probe::node_name;
 use crate::runtime::context::Context;
-use crate::runtime::failpoint;
 use crate::runtime::key::Key;
-use crate::runtime::time;
+use crate::runtime::{failpoint, time};
 use crate::status::removal::{begin, finish, set_blocked, set_progressing};
 use crate::status::write;
 
@@ -174,7 +173,6 @@ async fn done(
     ctx: &Context,
     run: &mut Run<State>,
     observed: Observed,
-
     pass: Option<DrainPass>,
 ) -> Result<Pass<Observed>, PassError> {
     let machine = &observed.machine;

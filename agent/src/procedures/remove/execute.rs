@@ -32,20 +32,9 @@ use crate::runtime::context::Context;
 use crate::runtime::errors::is_conflict;
 use crate::runtime::failpoint;
 use crate::runtime::key::Key;
-use crate::runtime::time::{deadline, hold_token};
-use crate::status::finalizers;
+use crate::runtime::time::{deadline, hold_token, stamp};
 use crate::status::removal::{begin, finish, record_left, reopen, set_blocked, set_progressing};
-use crate::status::{events, history, record_in_cluster, write};
-
-/// These steps observe again themselves, only wait, or write conditionally on the objects that were
-/// read. Each reuse saves three API requests.
-pub(super) fn can_reuse_snapshot(step: &Step) -> bool {
-    match step {
-        Step::Send(Call::LeaveEtcd { .. } | Call::Reset { .. }) | Step::Finish => true,
-        Step::Wait { step, .. } => *step == RemovalStep::Confirm,
-        _ => false,
-    }
-}
+use crate::status::{events, finalizers, history, record_in_cluster, write};
 
 /// The steps that are repeated when a removal restarts.
 const BEFORE_LEAVE: [RemovalStep; 3] = [RemovalStep::Lock, RemovalStep::Check, RemovalStep::Drain];
@@ -65,8 +54,14 @@ impl Procedure for Removal<'_> {
         halt(observed).unwrap_or_else(|| next(&observed.snapshot))
     }
 
+    /// These steps observe again themselves, only wait, or write conditionally on the objects that were
+    /// read. Each reuse saves three API requests.
     fn can_reuse(step: &Step) -> bool {
-        can_reuse_snapshot(step)
+        match step {
+            Step::Send(Call::LeaveEtcd { .. } | Call::Reset { .. }) | Step::Finish => true,
+            Step::Wait { step, .. } => *step == RemovalStep::Confirm,
+            _ => false,
+        }
     }
 
     fn on_unlocked(state: &mut State) {
@@ -126,12 +121,8 @@ impl Procedure for Removal<'_> {
                 Outcome::Again
             }
             Step::LeaveConfirmed { boot_id } => {
-                let member = observed
-                    .snapshot
-                    .intent
-                    .as_ref()
-                    .and_then(|i| i.member_id)
-                    .or_else(|| observed.snapshot.machine.member_id());
+                let sent = observed.snapshot.intent.as_ref().and_then(|i| i.member_id);
+                let member = sent.or_else(|| observed.snapshot.machine.member_id());
                 let written = write(&ctx.client, &observed.machine, |status| {
                     record_left(status, boot_id, member);
                     begin(status, RemovalStep::Reset);
@@ -289,9 +280,7 @@ async fn block(
         }
         if observed.is_refused && starts_again {
             let removal = status.removal.get_or_insert_default();
-            removal
-                .blocked_since
-                .get_or_insert(deadline(Duration::ZERO));
+            removal.blocked_since.get_or_insert_with(stamp);
         } else if let Some(removal) = &mut status.removal {
             removal.blocked_since = None;
         }
@@ -354,13 +343,7 @@ async fn acquire(
     // A control plane's removal and a teardown may end a transition.
     let completes = observed.snapshot.machine.is_control_plane()
         || !matches!(observed.snapshot.governing, ClusterState::Cluster);
-    let cluster_uid = observed
-        .cluster
-        .as_ref()
-        .and_then(|c| c.metadata.uid.as_deref());
-    let priority =
-        super::waiting::priority(ctx, &observed.machine, cluster_uid.unwrap_or_default()).await;
-    let lock = match run.request_lock(ctx, priority, completes).await {
+    let lock = match run.request_lock(ctx, observed.priority, completes).await {
         Ok(lock) => lock,
         Err(refused) => {
             let (reason, message) = (refused.reason, &refused.message);
@@ -424,7 +407,7 @@ async fn wait(
         }
     })
     .await?;
-    if !run.lock.is_held() && step != RemovalStep::Lock {
+    if !run.lock.is_held() {
         // The wait needs the lock, also after a restart.
         if let Outcome::After(wait) = acquire(ctx, key, run, observed).await? {
             return Ok(Outcome::After(wait));
@@ -606,7 +589,7 @@ mod tests {
             Step::Finish,
             wait(RemovalStep::Confirm),
         ];
-        assert!(goes.iter().all(can_reuse_snapshot), "{goes:?}");
+        assert!(goes.iter().all(Removal::can_reuse), "{goes:?}");
         let looks = [
             // Only the rules prevent this call from removing another machine's voter.
             Step::Send(Call::RemoveMember { member_id: 1 }),
@@ -623,7 +606,7 @@ mod tests {
             wait(RemovalStep::LeaveEtcd),
             super::super::step::blocked(BlockedReason::Held, "held"),
         ];
-        assert!(!looks.iter().any(can_reuse_snapshot), "{looks:?}");
+        assert!(!looks.iter().any(Removal::can_reuse), "{looks:?}");
     }
 
     #[test]

@@ -15,8 +15,6 @@ pub use crate::probe::facts::{Answer, DrainFact, IntentFacts, NodeFact, TargetFa
 pub struct MachineFacts {
     /// Name of the TalosMachine.
     pub name: String,
-    /// Namespace of the TalosMachine.
-    pub namespace: String,
     /// `spec.address`.
     pub address: String,
     /// `spec.role`.

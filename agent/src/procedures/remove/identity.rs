@@ -6,7 +6,7 @@ use ichor_api::names;
 use ichor_rules::etcd::LiveEtcd;
 
 use super::facts::{
-    Answer, NodeFact, Snapshot, TargetFact, is_recorded, is_teardown, same_machine, same_node,
+    NodeFact, Snapshot, TargetFact, is_recorded, is_teardown, same_machine, same_node,
 };
 use super::members::{listed_members, own_member};
 use super::step::{SKIP_WIPE, Step, blocked};
@@ -46,19 +46,16 @@ pub(super) fn owned(s: &Snapshot) -> Option<Step> {
 /// Handles a machine without a hardware UUID. It could not be recognized after the wipe, so it is
 /// sent no calls. A UUID can still be assigned during the removal.
 pub(super) fn unidentified(s: &Snapshot) -> Step {
-    let answers = match &s.target {
-        TargetFact::Answers(answer) if same_node(s, answer) && !answer.hardware_uuid.is_empty() => {
-            return Step::Identified {
-                hardware_uuid: answer.hardware_uuid.clone(),
-            };
-        }
-        TargetFact::Answers(_) => true,
-        _ => false,
-    };
+    let answer = s.target.answer();
+    if let Some(answer) = answer.filter(|a| same_node(s, a) && !a.hardware_uuid.is_empty()) {
+        return Step::Identified {
+            hardware_uuid: answer.hardware_uuid.clone(),
+        };
+    }
     let is_member = s.machine.is_control_plane()
         && !is_teardown(s)
         && listed_members(s).map_or(true, |members| own_member(s, members).is_some());
-    if s.machine.consent.skip_reset && !answers && !is_member {
+    if s.machine.consent.skip_reset && answer.is_none() && !is_member {
         return SKIP_WIPE;
     }
     blocked(
@@ -93,7 +90,8 @@ pub(super) fn identity(s: &Snapshot) -> Option<Step> {
                     ),
                 ));
             }
-            if !role_matches(s, answer) {
+            let is_control_plane = matches!(answer.machine_type.as_str(), "controlplane" | "init");
+            if is_control_plane != s.machine.is_control_plane() {
                 return Some(blocked(
                     BlockedReason::RoleMismatch,
                     format!(
@@ -142,23 +140,15 @@ pub(super) fn in_maintenance(s: &Snapshot, hardware_uuid: Option<&str>) -> Step 
 }
 
 pub(super) fn another_machine(s: &Snapshot, uuid: Option<&str>) -> Step {
+    let expected = s.machine.identity.hardware_uuid.as_deref();
     blocked(
         BlockedReason::IdentityMismatch,
         format!(
             "a different machine responds at spec.address: its hardware UUID is {}, expected {}. Correct spec.address",
             uuid.unwrap_or("unknown"),
-            s.machine
-                .identity
-                .hardware_uuid
-                .as_deref()
-                .unwrap_or("none")
+            expected.unwrap_or("none")
         ),
     )
-}
-
-fn role_matches(s: &Snapshot, answer: &Answer) -> bool {
-    let control_plane = matches!(answer.machine_type.as_str(), "controlplane" | "init");
-    control_plane == s.machine.is_control_plane()
 }
 
 pub(super) fn boot_id(s: &Snapshot) -> Option<String> {

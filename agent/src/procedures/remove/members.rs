@@ -12,15 +12,12 @@ pub(super) fn listed_members(s: &Snapshot) -> Result<&Members, Step> {
     match &s.etcd {
         Some(LiveEtcd::Listed(members)) => Ok(members),
         Some(no_list @ LiveEtcd::NoList { .. }) => {
-            let check = live_etcd(
-                no_list,
-                Target {
-                    machine: &s.machine.name,
-                    member_id: None,
-                    unhealthy_long: false,
-                },
-                0,
-            );
+            let target = Target {
+                machine: &s.machine.name,
+                member_id: None,
+                unhealthy_long: false,
+            };
+            let check = live_etcd(no_list, target, 0);
             Err(blocked(
                 check.reason().unwrap_or(BlockedReason::EtcdUnreachable),
                 check.to_string(),
@@ -92,17 +89,14 @@ pub(super) fn joined_again(s: &Snapshot, members: &Members, member: &ListedMembe
             member_id: member.id,
         };
     }
+    let recorded = s.machine.identity.etcd_member_id.as_deref();
     blocked(
         BlockedReason::IdentityMismatch,
         format!(
             "etcd member {member} has this machine's name or address, but not its recorded member ID ({}){}. \
              If the member runs on this machine, set the annotation {}: \"{}\" on the TalosMachine. \
              Otherwise, give the member a different name and address",
-            s.machine
-                .identity
-                .etcd_member_id
-                .as_deref()
-                .unwrap_or("none"),
+            recorded.unwrap_or("none"),
             owner
                 .map(|owner| format!(", and is recorded for TalosMachine {owner}"))
                 .unwrap_or_default(),

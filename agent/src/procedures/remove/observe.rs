@@ -12,7 +12,7 @@ use ichor_rules::taken_back::with_taken_back;
 use ichor_talos::TalosClient;
 use ichor_talos::config::TalosConfig;
 use k8s_openapi::api::core::v1::Namespace;
-use kube::Client;
+use kube::{Client, ResourceExt as _};
 
 use super::assess::{Scope, cluster_state, counts_towards_hold, machine_facts};
 use super::data;
@@ -26,13 +26,12 @@ use crate::join_config::rejoin;
 use crate::probe::etcd::{self, History};
 use crate::probe::facts::IntentFacts;
 use crate::probe::machines::related;
-use crate::probe::owner;
-use crate::probe::peers;
-use crate::probe::{complete, look, read_node};
+use crate::probe::{complete, look, owner, peers, read_node};
 use crate::runtime::context::Context;
 use crate::runtime::credentials::CredentialsError;
 use crate::runtime::key::Key;
 use crate::runtime::time::elapsed;
+use crate::runtime::waiters::Priority;
 use crate::safeguards::{Checked, Safeguards};
 use ichor_rules::disruption::Disruption;
 use ichor_rules::owners::member_id_of;
@@ -53,6 +52,7 @@ pub struct Observed {
     pub dead_in: Option<Duration>,
     /// Whether a rule blocks the removal, so that the time counts towards the hold.
     pub is_refused: bool,
+    pub priority: Priority,
     pub checked: Option<Checked>,
     /// What a wipe destroys, if this pass has asked the machine.
     pub(super) erased: Option<data::Erased>,
@@ -139,21 +139,15 @@ pub(super) async fn observe(
     let erased = match (&mut kept, &talos, &target) {
         (Some(seen), Some(talos), TargetFact::Answers(answer)) => {
             let has_partitions = !answer.partitions.is_empty();
-            Box::pin(data::add_erased(
-                seen,
-                talos,
-                client,
-                &machine,
-                has_partitions,
-            ))
-            .await?
+            let erased = data::add_erased(seen, talos, client, &machine, has_partitions);
+            Box::pin(erased).await?
         }
         _ => None,
     };
     let now_after = ctx.clock.now();
     let cluster_uid = cluster
         .as_ref()
-        .and_then(|c| c.metadata.uid.clone())
+        .and_then(TalosCluster::uid)
         .unwrap_or_default();
     if let Some(observation) = &mut observation {
         etcd::note(ctx, &cluster_uid, observation).await;
@@ -284,6 +278,7 @@ pub(super) async fn observe(
         kubernetes: kubernetes.ok(),
         dead_in,
         is_refused,
+        priority,
         checked,
         erased,
         unfit_pools,

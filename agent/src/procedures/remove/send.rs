@@ -85,12 +85,11 @@ impl Request for Call {
         run: &mut Run<State>,
         before: &Observed,
     ) -> Rechecked<Observed, Self::Ready> {
-        let key = &Key::of(&before.machine);
-        let mut now = Box::pin(observe(ctx, key, run)).await?;
+        let mut now = Box::pin(observe(ctx, &Key::of(&before.machine), run)).await?;
         now.snapshot.lock_held = true;
         now.snapshot.intent = None;
         now.snapshot.forfeit_tried = true;
-        let ready = ready(ctx, key, before, &now, self);
+        let ready = ready(ctx, before, &now, self);
         Ok((now, ready))
     }
 
@@ -133,13 +132,7 @@ impl Request for Call {
 }
 
 /// Prepares `call` if the latest observation still leads to it.
-fn ready(
-    ctx: &Context,
-    key: &Key,
-    before: &Observed,
-    now: &Observed,
-    call: &Call,
-) -> Result<Ready, Unsent> {
+fn ready(ctx: &Context, before: &Observed, now: &Observed, call: &Call) -> Result<Ready, Unsent> {
     let decision = next(&now.snapshot);
     if decision != Step::Send(call.clone()) {
         return Err(Unsent::Changed(format!(
@@ -156,7 +149,7 @@ fn ready(
     let ready = match call {
         Call::LeaveEtcd { .. } => own.map(Ready::Leave),
         Call::RemoveMember { member_id } => {
-            survivor(ctx, now, key).map(|client| Ready::Remove(client, MemberId(*member_id)))
+            survivor(ctx, now).map(|client| Ready::Remove(client, MemberId(*member_id)))
         }
         Call::Reset { wipe, reboot } => {
             let partitions = Partitions::new(wipe.clone()).map_err(|error| {
@@ -265,14 +258,14 @@ async fn follow_reset(
 }
 
 /// A client for another control plane that is a healthy voter.
-fn survivor(ctx: &Context, observed: &Observed, key: &Key) -> Option<TalosClient> {
+fn survivor(ctx: &Context, observed: &Observed) -> Option<TalosClient> {
     let members = listed_members(&observed.snapshot).ok()?;
     let voters = members.all.iter().filter(|m| m.healthy_voter());
     let healthy: Vec<&str> = voters.filter_map(|m| m.machine.as_deref()).collect();
     let machine = observed
         .machines
         .iter()
-        .filter(|m| m.metadata.name.as_deref() != Some(key.name.as_str()))
+        .filter(|m| m.metadata.name != observed.machine.metadata.name)
         .find(|m| healthy.contains(&m.metadata.name.as_deref().unwrap_or_default()))?;
     ctx.connect(observed.config.as_deref()?, &machine.spec.address)
         .ok()

@@ -246,7 +246,6 @@ fn at(phase: Phase) -> Snapshot {
     Snapshot {
         machine: MachineFacts {
             name: "cp-1".into(),
-            namespace: "default".into(),
             address: "10.0.0.1".into(),
             role: MachineRole::ControlPlane,
             identity: MachineIdentity {

@@ -3,6 +3,7 @@
 use ichor_api::machine::DrainPodStatus;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::count::leave_confirmed;
+use ichor_rules::drain::blocked_by;
 use ichor_rules::owners::member_id_of;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -36,12 +37,8 @@ pub(super) async fn drain_moved(
 ) -> bool {
     let Some(client) = client else { return false };
     let reader = ichor_k8s::DirectReader::new(client.clone());
-    let mut pods = machine
-        .status
-        .as_ref()
-        .and_then(|s| s.drain.as_ref())
-        .map(|d| d.pods.clone())
-        .unwrap_or_default();
+    let drain = machine.status.as_ref().and_then(|s| s.drain.as_ref());
+    let mut pods = drain.map(|d| d.pods.clone()).unwrap_or_default();
     for pod in &mut pods {
         match reader.get::<Pod>(&pod.namespace, &pod.name).await {
             Ok(None) => return true,
@@ -54,12 +51,7 @@ pub(super) async fn drain_moved(
                 .await
             {
                 Ok(None) => return true,
-                Ok(Some(found)) => {
-                    let status = found.status.unwrap_or_default();
-                    budget.allowed = status.disruptions_allowed;
-                    budget.current = status.current_healthy;
-                    budget.desired = status.desired_healthy;
-                }
+                Ok(Some(found)) => *budget = blocked_by(&found),
                 Err(_) => return false,
             }
         }

@@ -164,7 +164,7 @@ impl Rollout {
         let mut node = world.nodes[at];
         match next(&self.snapshot(world, at)) {
             Step::Paused if node.entry == Entry::Started => node.entry = Entry::Pending,
-            Step::Skip { .. } => {
+            Step::Skip(..) => {
                 node.entry = Entry::Skipped;
                 for other in &mut world.nodes {
                     if let Entry::Complete { proves } = &mut other.entry {
@@ -172,9 +172,9 @@ impl Rollout {
                     }
                 }
             }
-            Step::Blocked { .. } => node.entry = Entry::Pending,
-            Step::Pause { .. } => world.hold = Some(Hold::Failed),
-            Step::AcquireLock | Step::Wait { .. } | Step::AwaitStaticPods { .. } => {
+            Step::Blocked(..) => node.entry = Entry::Pending,
+            Step::Pause(..) => world.hold = Some(Hold::Failed),
+            Step::AcquireLock | Step::Wait(..) | Step::AwaitStaticPods(..) => {
                 let is_wanted =
                     || node.entry == Entry::Pending || self.schedule(world).keeps_lock();
                 if matches!(world.lock, Lock::Free | Lock::Abandoned) && is_wanted() {
@@ -196,7 +196,7 @@ impl Rollout {
             }
             Step::Paused => {}
             Step::Left { .. } if node.entry != Entry::Sent => node.entry = Entry::Sent,
-            Step::Left { .. } | Step::WithdrawIntent { .. } => {
+            Step::Left { .. } | Step::WithdrawIntent(..) => {
                 (node.intent, node.accepted) = (false, false);
             }
             Step::End {
@@ -205,12 +205,11 @@ impl Rollout {
             } => node.entry = Entry::Complete { proves: true },
             Step::End { .. } => node.entry = Entry::Failed,
             step @ (Step::Forfeit
-            | Step::AwaitStaging { .. }
+            | Step::AwaitStaging(..)
             | Step::AwaitStorage(_)
             | Step::Install(_)
-            | Step::AwaitDaemonSets { .. }
-            | Step::UncordonWhilePaused
-            | Step::PauseForDaemonSet { .. }) => {
+            | Step::AwaitDaemonSets(..)
+            | Step::UncordonWhilePaused) => {
                 unreachable!("{step:?} is not modeled")
             }
         }

@@ -52,8 +52,6 @@ pub enum Evidence {
 pub enum InstallStep {
     /// Release the lock, uncordon the Node and retry later.
     Block(Obstacle),
-    /// Like `Block`, but only a resume continues.
-    Expire(Obstacle),
     /// Pause for a failed installation, and record that on the machine.
     Pause(Obstacle),
     /// Give the machine a second turn in the rollout.

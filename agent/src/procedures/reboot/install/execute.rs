@@ -55,30 +55,14 @@ pub async fn execute(
     }
     let installing = Reason::Installing;
     match step {
-        InstallStep::Block(refusal) => {
-            block(
-                ctx,
-                run,
-                observed,
-                Pending,
-                refusal.reason,
-                &refusal.message,
-            )
-            .await
-        }
-        InstallStep::Expire(refusal) => {
-            block(ctx, run, observed, Paused, refusal.reason, &refusal.message).await
-        }
+        InstallStep::Block(refusal) => block(ctx, run, observed, Pending, &refusal).await,
         InstallStep::Pause(failure) => Box::pin(pause(ctx, run, observed, &failure)).await,
         InstallStep::AcceptReturn => {
             mark_reported(ctx, observed).await?;
             Ok(Outcome::Again)
         }
         InstallStep::Requeue => {
-            let last = observed
-                .machine
-                .as_ref()
-                .and_then(TalosMachine::installation);
+            let last = observed.installation();
             let message = if last.is_some_and(|last| last.state == InstallationState::FellBack) {
                 "the machine has booted its previous image"
             } else {
@@ -98,18 +82,14 @@ pub async fn execute(
         }
         InstallStep::Pin => Box::pin(pin(ctx, run, observed)).await,
         InstallStep::Install => {
+            let image = &observed.install.planned.image;
             // Talos may have deleted the image during the drain.
-            installer_pull(
-                &*observed.rollout,
-                observed.subject(),
-                &observed.install.planned.image,
-            )
-            .await
-            .forget();
+            installer_pull(&*observed.rollout, observed.subject(), image)
+                .await
+                .forget();
             if let Some(outcome) = pull(ctx, run, observed).await? {
                 return Ok(outcome);
             }
-            let image = &observed.install.planned.image;
             let machine = observed.machine.as_ref();
             let difference =
                 machine.and_then(|m| ichor_upgrade::Installer::parse(image).difference(m));
@@ -182,29 +162,17 @@ async fn pull(
     observed: &Observed,
 ) -> Result<Option<Outcome>, PassError> {
     let talos = observed.talos.as_ref().ok_or(PassError::Gone)?;
-    let polled = pull_installer(
-        ctx,
-        &*observed.rollout,
-        observed.subject(),
-        talos,
-        &observed.install.planned.image,
-    )
-    .await;
-    let Err(Obstacle {
-        reason, message, ..
-    }) = polled
-    else {
+    let (rollout, image) = (&*observed.rollout, &observed.install.planned.image);
+    let Err(cause) = pull_installer(ctx, rollout, observed.subject(), talos, image).await else {
         return Ok(None);
     };
-    if reason != Reason::PullingInstaller {
-        return block(ctx, run, observed, Pending, reason, &message)
-            .await
-            .map(Some);
+    if cause.reason != Reason::PullingInstaller {
+        return block(ctx, run, observed, Pending, &cause).await.map(Some);
     }
     if observed.snapshot.started {
-        report(ctx, observed, Running, reason, &message).await?;
+        report(ctx, observed, Running, cause.reason, &cause.message).await?;
     } else {
-        block(ctx, run, observed, Pending, reason, &message).await?;
+        block(ctx, run, observed, Pending, &cause).await?;
     }
     Ok(Some(Outcome::After(ctx.settings.wipe_poll)))
 }
@@ -300,15 +268,10 @@ fn conclude(status: &mut TalosMachineStatus, evidence: Evidence, output: &str) {
 
 /// Lets the next operation continue despite the failure of the observed installation.
 async fn mark_reported(ctx: &Context, observed: &Observed) -> kube::Result<()> {
-    let seen = observed
-        .machine
-        .as_ref()
-        .and_then(TalosMachine::installation);
+    let seen = observed.installation();
     write(&ctx.client, &latest(ctx, observed).await?, |status| {
-        if let Some(record) = status
-            .installation
-            .as_mut()
-            .filter(|record| Some(&**record) == seen)
+        if let Some(record) = &mut status.installation
+            && Some(&*record) == seen
         {
             record.reported = true;
         }
@@ -324,14 +287,11 @@ async fn pause(
     observed: &Observed,
     failure: &Obstacle,
 ) -> Result<Outcome, PassError> {
-    let Obstacle {
-        reason, message, ..
-    } = failure;
-    if !observed.is_paused_for(*reason) {
-        block(ctx, run, observed, Paused, *reason, message).await?;
+    if !observed.is_paused_for(failure.reason) {
+        block(ctx, run, observed, Paused, failure).await?;
     }
     undo_cordon(observed).await?;
     mark_reported(ctx, observed).await?;
-    warn(ctx, observed, *reason, message).await;
+    warn(ctx, observed, failure.reason, &failure.message).await;
     Ok(Outcome::After(ctx.settings.retry))
 }

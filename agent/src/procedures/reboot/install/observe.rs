@@ -4,7 +4,6 @@ use ichor_api::conditions::{IntentStep, NODE_READY, READY, UpgradeReason};
 use ichor_api::installation::{InstallReason, Installation, InstallationState};
 use ichor_api::obstacle::Obstacle;
 use ichor_api::operation::NodeOperation;
-use ichor_api::recovery::Recovery;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_talos::TalosClient;
 use ichor_talos::lifecycle::InstallerRun;
@@ -13,8 +12,7 @@ use kube::ResourceExt as _;
 
 use super::decide::{Evidence, InstallFact, is_install_call};
 use super::messages::{failure, fell_back, pending, refusal, unreadable};
-use super::prepare::Live;
-use super::prepare::installer_pull;
+use super::prepare::{Live, installer_pull};
 use super::target::last_good_image;
 use crate::engine::rollout::BootOutcome;
 use crate::probe::components::pinned;
@@ -125,10 +123,13 @@ fn is_starting(ctx: &Context, observed: &Observed) -> bool {
     let is_up = matches!(&snapshot.seen, Seen::Machine(answer) if answer.running)
         && snapshot.node_ready == Some(true)
         && snapshot.member.is_ok();
-    let record = observed.machine.as_ref().and_then(TalosMachine::recovery);
-    let is_recent =
-        |record: &Recovery| elapsed(&record.changed_at) < ctx.settings.configuration_boot;
-    !is_up && !snapshot.started && record.is_some_and(is_recent)
+    let machine = observed.machine.as_ref();
+    !is_up && !snapshot.started && machine.is_some_and(|m| has_just_changed(ctx, m))
+}
+
+fn has_just_changed(ctx: &Context, machine: &TalosMachine) -> bool {
+    let age = machine.recovery().map(|record| elapsed(&record.changed_at));
+    age.is_some_and(|age| age < ctx.settings.configuration_boot)
 }
 
 /// A worker that the canceled upgrade has just rebooted, and for which the return of a control plane waits.
@@ -140,14 +141,9 @@ fn rebooting_worker(ctx: &Context, observed: &Observed, cluster: &TalosCluster) 
     {
         return None;
     }
-    let is_recent =
-        |record: &Recovery| elapsed(&record.changed_at) < ctx.settings.configuration_boot;
     let is_rebooting = |m: &TalosMachine| {
         let is_up = m.pending_installation().is_none() && m.is(READY) && m.is(NODE_READY);
-        !m.is_control_plane()
-            && !is_up
-            && undone(observed, m).is_some()
-            && m.recovery().is_some_and(is_recent)
+        !m.is_control_plane() && !is_up && undone(observed, m).is_some() && has_just_changed(ctx, m)
     };
     let all = ctx.watched_in(cluster);
     all.iter().find(|m| is_rebooting(m)).map(|m| m.name_any())
@@ -161,12 +157,8 @@ async fn before_reboot(
 ) -> Result<InstallFact, Obstacle> {
     if let Some(record) = machine.pending_installation() {
         check_idle(talos).await?;
-        let is_override = observed
-            .operation
-            .spec
-            .node
-            .as_ref()
-            .is_some_and(NodeOperation::is_override);
+        let request = observed.operation.spec.node.as_ref();
+        let is_override = request.is_some_and(NodeOperation::is_override);
         if !is_override && observed.snapshot.node_ready != Some(false) {
             return Err(pending(machine, &record.image));
         }

@@ -7,14 +7,12 @@ use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine};
 use ichor_rules::membership::may_be_member;
 use ichor_talos::TalosClient;
-use ichor_upgrade::obstacle;
 use ichor_upgrade::{
-    Installer, Version, check_install, check_planned, extensions, rollback, running,
+    Installer, Version, check_install, check_planned, extensions, obstacle, rollback, running,
 };
 use kube::ResourceExt as _;
 
-use super::messages::refusal;
-use super::messages::{pending, unreadable};
+use super::messages::{pending, refusal, unreadable};
 use super::target::resolve;
 use crate::engine::pull::{NotPulled, Pull};
 use crate::engine::rollout::{Rollout, Subject};
@@ -24,6 +22,7 @@ use crate::probe::look;
 use crate::procedures::reboot::assess::identify;
 use crate::procedures::reboot::decide::Seen;
 use crate::runtime::context::Context;
+use crate::status::overwrite::overwritten;
 use ichor_api::installation::InstallReason;
 use ichor_talos::lifecycle::Namespace;
 
@@ -106,12 +105,7 @@ impl Live {
             check_extensions(ctx, cluster, &target)?;
             check_planned(cluster, &self.machine, &target)?;
         }
-        if self
-            .machine
-            .status
-            .as_ref()
-            .is_some_and(|s| s.overwritten_configuration.is_some())
-        {
+        if overwritten(&self.machine).is_some() {
             let message = "waiting for the agent to restore another client's configuration change";
             return Err(obstacle(UpgradeReason::ConfigurationStaged, message));
         }

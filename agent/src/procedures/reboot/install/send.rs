@@ -44,9 +44,7 @@ impl Request for Install {
     }
 
     fn withdraw(before: &Observed, _: &Unsent, status: &mut TalosMachineStatus) {
-        status.installation = Self::machine(before)
-            .and_then(TalosMachine::installation)
-            .cloned();
+        status.installation = before.installation().cloned();
     }
 
     async fn recheck(

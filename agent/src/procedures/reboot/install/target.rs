@@ -5,9 +5,8 @@ use ichor_api::installation::{InstallReason, Installation};
 use ichor_api::obstacle::Obstacle;
 use ichor_api::upgrade::UpgradeRequest;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
-use ichor_upgrade::obstacle;
 use ichor_upgrade::rollback::{destination, running_image};
-use ichor_upgrade::{Installer, Version, installer, needs_install, running};
+use ichor_upgrade::{Installer, Version, installer, needs_install, obstacle, running};
 use kube::ResourceExt as _;
 
 use super::messages::refusal;

@@ -69,7 +69,7 @@ fn nothing_is_installed_on_a_machine_that_may_not_reboot() {
         checks,
         ..ready()
     });
-    assert!(matches!(step, Step::Blocked { .. }), "{step:?}");
+    assert!(matches!(step, Step::Blocked(..)), "{step:?}");
 }
 
 #[test]
@@ -133,9 +133,7 @@ fn a_healthy_machine_is_not_complete_until_its_image_is_verified() {
         (
             InstallFact::Blocked(refusal()),
             false,
-            Step::Wait {
-                message: String::new(),
-            },
+            Step::Wait(String::new()),
         ),
     ] {
         assert_eq!(

@@ -150,7 +150,6 @@ fn machines() -> impl Strategy<Value = MachineFacts> {
             let (hardware, node, member, name) = identity;
             MachineFacts {
                 name: "cp-1".into(),
-                namespace: "default".into(),
                 address: "10.0.0.1".into(),
                 role: if flags[0] {
                     MachineRole::ControlPlane
