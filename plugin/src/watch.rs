@@ -189,10 +189,8 @@ impl<'a> Watch<'a> {
         drop(listening);
         if let Some(topic) = last.topic {
             let explanation = topic.explain(session, &session.format(io)).await;
-            io.out_lines(without_causes_in(
-                &last.lines.unwrap_or_default(),
-                &explanation,
-            ));
+            let shown = last.lines.unwrap_or_default();
+            io.out_lines(without_causes_in(&shown, &explanation));
         }
         Ok(last.code.unwrap_or(exit::DONE))
     }
@@ -265,13 +263,9 @@ fn silence(session: &Session, format: &Format) -> Option<String> {
     let since = session.silent_since().filter(|_| !format.is_log())?;
     let lasting = format.clock.lasting(Some(&since));
     let head = format!("NO CONTACT WITH THE API SERVER{lasting}");
-    (seconds_between(&since, format.clock.now) > SILENCE).then(|| {
-        format.headline(
-            AnsiColor::Red,
-            &head,
-            ". The status below may be out of date.",
-        )
-    })
+    let rest = ". The status below may be out of date.";
+    (seconds_between(&since, format.clock.now) > SILENCE)
+        .then(|| format.headline(AnsiColor::Red, &head, rest))
 }
 
 /// Seconds without a response before a warning is shown. A watch pauses briefly when it reconnects.

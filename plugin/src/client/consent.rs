@@ -62,7 +62,8 @@ impl Session {
                 io.ask(&prompt).as_deref() == Some(word)
             }
         };
-        is_given.then_some(()).ok_or_else(Error::declined)
+        let declined = || Error::failed("not confirmed; no changes were made");
+        is_given.then_some(()).ok_or_else(declined)
     }
 
     /// Names the TalosCluster `name` in a question, so that the user notices a wrong context.

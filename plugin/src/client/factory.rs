@@ -123,19 +123,14 @@ fn unreachable(url: &Url, error: reqwest::Error) -> Error {
 }
 
 /// An extension that a factory offers.
-#[derive(Debug, Deserialize, serde::Serialize)]
+#[derive(Debug, Deserialize, serde::Serialize, derive_more::AsRef)]
 pub struct Extension {
     /// Such as `siderolabs/iscsi-tools`.
+    #[as_ref(str)]
     pub name: String,
     /// What it provides.
     #[serde(default)]
     pub description: String,
-}
-
-impl AsRef<str> for Extension {
-    fn as_ref(&self) -> &str {
-        &self.name
-    }
 }
 
 /// One Image Factory.
@@ -151,7 +146,7 @@ impl Factory {
     pub async fn extensions(&self, version: &Version) -> Result<Vec<Extension>, Error> {
         let url = format!("{}version/{version}/extensions/official", self.url);
         let what = format!("Talos {version}");
-        let body = self.send(self.http.get(url), what).await?;
+        let body = self.send(self.http.get(url), &what).await?;
         // The factory encodes an empty list as null.
         Ok(self.decode::<Option<_>>(&body)?.unwrap_or_default())
     }
@@ -163,7 +158,7 @@ impl Factory {
             return Ok(Schematic::default());
         }
         let request = self.http.get(format!("{}schematics/{id}", self.url));
-        let body = self.send(request, format!("the schematic {id}")).await?;
+        let body = self.send(request, &format!("the schematic {id}")).await?;
         let schematic = String::from_utf8(body).ok().and_then(Schematic::parse);
         schematic.ok_or_else(|| self.unexpected("something other than a schematic"))
     }
@@ -179,9 +174,7 @@ impl Factory {
             .post(format!("{}schematics", self.url))
             .header(header::CONTENT_TYPE, "application/yaml")
             .body(schematic.text().to_owned());
-        let body = self
-            .send(request, "the path /schematics".to_owned())
-            .await?;
+        let body = self.send(request, "the path /schematics").await?;
         let Registered { id } = self.decode(&body)?;
         if id.len() == EMPTY_SCHEMATIC.len() && id.bytes().all(|b| b.is_ascii_hexdigit()) {
             Ok(id)
@@ -190,10 +183,10 @@ impl Factory {
         }
     }
 
-    async fn send(&self, request: reqwest::RequestBuilder, what: String) -> Result<Vec<u8>, Error> {
+    async fn send(&self, request: reqwest::RequestBuilder, what: &str) -> Result<Vec<u8>, Error> {
         let failed = |error| unreachable(&self.url, error);
         let mut response = request.send().await.map_err(failed)?;
-        let (status, url) = (response.status(), self.url.clone());
+        let (status, url, what) = (response.status(), self.url.clone(), what.to_owned());
         match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
                 return Err(Error::Credentials(url));

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use itertools::Itertools as _;
 use kube::Config;
 use kube::config::{
     AuthInfo, Cluster, Context, ExecInteractiveMode, KubeConfigOptions, Kubeconfig,
@@ -35,13 +36,10 @@ fn files(flags: &ConnectionFlags, env: &Env) -> Vec<PathBuf> {
     if let Some(file) = &flags.kubeconfig {
         return vec![file.clone()];
     }
-    if let Some(list) = env.get("KUBECONFIG") {
-        let files: Vec<PathBuf> = std::env::split_paths(list)
-            .filter(|path| !path.as_os_str().is_empty())
-            .collect();
-        if !files.is_empty() {
-            return files;
-        }
+    let list = std::env::split_paths(env.get("KUBECONFIG").unwrap_or_default());
+    let files: Vec<_> = list.filter(|path| !path.as_os_str().is_empty()).collect();
+    if !files.is_empty() {
+        return files;
     }
     let default = env.home().map(|home| home.join(".kube").join("config"));
     default.into_iter().collect()
@@ -82,11 +80,7 @@ fn load(flags: &ConnectionFlags, env: &Env) -> Result<Kubeconfig, Error> {
         found = true;
     }
     if !found && flags.server.is_none() {
-        let looked = files
-            .iter()
-            .map(|f| f.display().to_string())
-            .collect::<Vec<_>>()
-            .join(", ");
+        let looked = files.iter().map(|file| file.display()).join(", ");
         return Err(bad(
             format!("no kubeconfig found (searched: {looked})"),
             "Set --kubeconfig or KUBECONFIG. The plugin does not use in-cluster credentials.",
@@ -160,14 +154,8 @@ fn user(
     context: &Context,
 ) -> Result<AuthInfo, Error> {
     let name = flags.user.as_ref().or(context.user.as_ref());
-    let found = name.and_then(|name| {
-        kubeconfig
-            .auth_infos
-            .iter()
-            .find(|u| &u.name == name)
-            .and_then(|u| u.auth_info.clone())
-    });
-    let mut user = match (found, &flags.user) {
+    let found = kubeconfig.auth_infos.iter().find(|u| Some(&u.name) == name);
+    let mut user = match (found.and_then(|u| u.auth_info.clone()), &flags.user) {
         (Some(user), _) => user,
         (None, Some(name)) => {
             return Err(bad(
@@ -178,10 +166,7 @@ fn user(
         (None, None) => AuthInfo::default(),
     };
     if let Some(token) = &flags.token {
-        // The token field has a secret type, so construct it through serde.
-        let given: AuthInfo = serde_json::from_value(serde_json::json!({ "token": token }))
-            .map_err(|error| bad(format!("invalid --token: {error}"), ""))?;
-        user.token = given.token;
+        user.token = Some(token.clone().into());
         user.token_file = None;
         user.auth_provider = None;
     }

@@ -16,16 +16,9 @@ pub fn choose(configured: Option<&str>, server: &http::Uri, env: &Env) -> Option
     let host = server.host()?.trim_matches(['[', ']']);
     let https = server.scheme_str() != Some("http");
     let port = server.port_u16().unwrap_or(if https { 443 } else { 80 });
-    let names: &[&str] = if https {
-        &["HTTPS_PROXY", "https_proxy"]
-    } else {
-        &["HTTP_PROXY", "http_proxy"]
-    };
-    let proxy = names.iter().find_map(|name| env.get(name))?;
-    let no_proxy = env
-        .get("NO_PROXY")
-        .or_else(|| env.get("no_proxy"))
-        .unwrap_or_default();
+    let variable = if https { "HTTPS_PROXY" } else { "HTTP_PROXY" };
+    let get = |name: &str| env.get(name).or_else(|| env.get(&name.to_lowercase()));
+    let (proxy, no_proxy) = (get(variable)?, get("NO_PROXY").unwrap_or_default());
     if is_local(host) || excepted(no_proxy, host, port) {
         return None;
     }

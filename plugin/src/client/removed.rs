@@ -50,18 +50,14 @@ pub(crate) async fn became(session: &Session, name: &str) -> Option<String> {
 pub fn leftover(cluster: &TalosCluster, machine: &str, given: &Given) -> Option<String> {
     let status = cluster.status.as_ref()?;
     let here = given.at(namespace_of(&cluster.metadata));
-    if status
-        .not_wiped
-        .iter()
-        .any(|entry| entry.machine == machine)
-    {
-        return Some(format!(
-            "{machine} was removed WITHOUT being wiped. For next steps:\n  kubectl ichor why{here}"
-        ));
-    }
-    status
-        .abandoned
-        .iter()
-        .any(|entry| entry.machine == machine)
-        .then(|| format!("The removal of {machine} was abandoned because its finalizer was removed. For next steps:\n  kubectl ichor why{here}"))
+    let state = if status.not_wiped.iter().any(|left| left.machine == machine) {
+        format!("{machine} was removed WITHOUT being wiped")
+    } else {
+        let mut abandoned = status.abandoned.iter();
+        abandoned.find(|left| left.machine == machine)?;
+        format!("The removal of {machine} was abandoned because its finalizer was removed")
+    };
+    Some(format!(
+        "{state}. For next steps:\n  kubectl ichor why{here}"
+    ))
 }

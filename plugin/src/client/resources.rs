@@ -9,8 +9,9 @@ use ichor_api::{
 };
 use ichor_k8s::Namespaced;
 use ichor_text::shell::Command;
+use itertools::Itertools as _;
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::Container;
+use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Resource;
 use kube::core::ObjectMeta;
@@ -19,9 +20,7 @@ use serde::de::DeserializeOwned;
 
 use crate::client::percent::encode;
 use crate::client::session::Session;
-use crate::ui::error::Error;
-use crate::ui::error::Request;
-use k8s_openapi::api::core::v1::Pod;
+use crate::ui::error::{Error, Request};
 use kube::api::{Api, LogParams};
 
 pub use ichor_diagnosis::objects::{is_active_rollout, name_of, namespace_of, node_of};
@@ -143,9 +142,8 @@ pub async fn clusters(
 /// for one of them. Returns `None` if there are none or they cannot be listed.
 pub async fn elsewhere(session: &Session, command: &'static str) -> Option<String> {
     let all = clusters(session, None, None).await.ok()?;
-    let mut namespaces: Vec<&str> = all.iter().map(|c| namespace_of(&c.metadata)).collect();
-    namespaces.sort_unstable();
-    namespaces.dedup();
+    let namespaces = all.iter().map(|c| namespace_of(&c.metadata));
+    let namespaces = namespaces.sorted().dedup().collect_vec();
     let first = namespaces.first()?;
     if namespaces.contains(&session.namespace.as_str()) {
         return None;
@@ -192,6 +190,11 @@ pub async fn labelled(
 ) -> Result<Vec<TalosMachine>, Error> {
     let query = format!("&labelSelector={}", encode(labels));
     list::<LightMachine, _>(session, Some(namespace), &query).await
+}
+
+/// The names of `machines`.
+pub fn names_of<'m>(machines: impl IntoIterator<Item = &'m TalosMachine>) -> Vec<&'m str> {
+    machines.into_iter().map(|m| name_of(&m.metadata)).collect()
 }
 
 /// Lists the operations in one or all namespaces.
@@ -274,10 +277,9 @@ pub async fn named_or_only_cluster(
     let namespace = &session.namespace;
     let mut all = clusters(session, Some(namespace), None).await?;
     if all.len() > 1 {
-        let names: Vec<_> = all.iter().map(|c| name_of(&c.metadata)).collect();
+        let names = all.iter().map(|c| name_of(&c.metadata)).join(", ");
         return Err(Error::usage(format!(
-            "namespace {namespace} has several TalosClusters. Name one of them: {}",
-            names.join(", ")
+            "namespace {namespace} has several TalosClusters. Name one of them: {names}"
         )));
     }
     match all.pop() {
@@ -331,10 +333,9 @@ pub async fn find_machine(session: &Session, name: &str) -> Result<TalosMachine,
         [] => {}
         [only] => return Ok(only.clone()),
         ref several => {
-            let names: Vec<_> = several.iter().map(|m| name_of(&m.metadata)).collect();
+            let names = several.iter().map(|m| name_of(&m.metadata)).join(", ");
             return Err(Error::usage(format!(
-                "several TalosMachines have the address {name}. Name one of them: {}",
-                names.join(", ")
+                "several TalosMachines have the address {name}. Name one of them: {names}"
             )));
         }
     }

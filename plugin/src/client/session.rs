@@ -198,10 +198,9 @@ impl Session {
     ) -> Result<T, Error> {
         let outcome = match self.limit {
             None => call.await,
-            Some(limit) => match tokio::time::timeout(limit, call).await {
-                Ok(outcome) => outcome,
-                Err(_) => return Err(Error::timeout(&request, limit)),
-            },
+            Some(limit) => tokio::time::timeout(limit, call)
+                .await
+                .map_err(|_| Error::timeout(&request, limit))?,
         };
         outcome.map_err(|source| Error::api(request, source))
     }
@@ -443,26 +442,21 @@ async fn observe(
             started.elapsed().as_millis()
         ));
     }
-    match &outcome {
-        Ok(answer) => {
-            journal.silent_since = None;
-            note_headers(&mut journal, answer.headers());
-        }
-        Err(_) => {
-            journal.silent_since.get_or_insert(ichor_clock::now());
-        }
+    if let Ok(answer) = &outcome {
+        journal.silent_since = None;
+        note_headers(&mut journal, answer.headers());
+    } else {
+        journal.silent_since.get_or_insert(ichor_clock::now());
     }
     outcome.map_err(Into::into)
 }
 
 fn note_headers(journal: &mut Journal, headers: &http::HeaderMap) {
     for warning in headers.get_all(http::header::WARNING) {
-        if let Some(text) = warning.to_str().ok().and_then(warning_text) {
-            if text == OVERRIDE_RECEIPT {
-                journal.override_receipts += 1;
-            } else {
-                journal.notes.warn(text);
-            }
+        match warning.to_str().ok().and_then(warning_text) {
+            Some(text) if text == OVERRIDE_RECEIPT => journal.override_receipts += 1,
+            Some(text) => journal.notes.warn(text),
+            None => {}
         }
     }
     let date = headers
@@ -472,11 +466,7 @@ fn note_headers(journal: &mut Journal, headers: &http::HeaderMap) {
     if let Some(date) = date {
         let ahead = date.timestamp().duration_since(ichor_clock::now());
         // The header has one-second resolution, so ignore offsets of up to two seconds.
-        journal.ahead = Some(if ahead.abs() > SignedDuration::from_secs(2) {
-            ahead
-        } else {
-            SignedDuration::ZERO
-        });
+        journal.ahead = (ahead.abs() > SignedDuration::from_secs(2)).then_some(ahead);
     }
 }
 

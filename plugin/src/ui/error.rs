@@ -269,11 +269,6 @@ impl Error {
         matches!(self.kind, Kind::Interrupted)
     }
 
-    /// The user declined a confirmation prompt.
-    pub fn declined() -> Self {
-        Self::failed("not confirmed; no changes were made")
-    }
-
     fn kube(&self) -> Option<&kube::Error> {
         match &self.kind {
             Kind::Api(_, source) => Some(source),
@@ -389,11 +384,9 @@ impl Error {
         lines.extend(self.general_hint());
         for hint in &self.hints {
             lines.push(hint.text.clone());
-            lines.extend(
-                hint.command
-                    .iter()
-                    .map(|command| format!("  {command}{here}")),
-            );
+            if let Some(command) = &hint.command {
+                lines.push(format!("  {command}{here}"));
+            }
         }
         lines.join("\n")
     }

@@ -28,6 +28,13 @@ pub fn escaped(lines: impl IntoIterator<Item = String>) -> Vec<String> {
         .collect()
 }
 
+/// Appends `paragraph` after a blank line, unless it is empty.
+pub fn add_paragraph(lines: &mut Vec<String>, paragraph: impl IntoIterator<Item = String>) {
+    let mut paragraph = paragraph.into_iter().peekable();
+    lines.extend(paragraph.peek().map(|_| String::new()));
+    lines.extend(paragraph);
+}
+
 /// Options for formatting output.
 #[derive(Clone, Debug)]
 pub struct Format {

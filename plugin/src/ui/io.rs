@@ -187,13 +187,10 @@ impl<'a> Io<'a> {
     /// Writes the content of a file or a patch to stdout, without wrapping it.
     pub fn out_verbatim(&mut self, text: &str) {
         if self.lines_to_stderr {
-            self.note_verbatim(text);
-        } else {
-            self.out(&escape(
-                &format!("{}\n", text.trim_end_matches('\n')),
-                false,
-            ));
+            return self.note_verbatim(text);
         }
+        let text = escape(text.trim_end_matches('\n'), false);
+        self.out(&format!("{text}\n"));
     }
 
     /// Writes the content of a file or a patch to stderr, without wrapping it.

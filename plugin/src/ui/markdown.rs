@@ -5,11 +5,11 @@
 //! which also breaks up phrases such as "closes #1" that hosts match in the raw text.
 
 use ichor_text::printable;
+use itertools::Itertools as _;
 
 /// Returns one line of Markdown that displays `text` and has no other effect.
 pub fn escape(text: &str) -> String {
-    let words: Vec<String> = printable(text).split_whitespace().map(word).collect();
-    words.join(" ")
+    printable(text).split_whitespace().map(word).join(" ")
 }
 
 fn word(word: &str) -> String {

@@ -24,18 +24,11 @@ impl Table {
 
     /// Adds a row. An empty cell is written `<none>`, as kubectl does.
     pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
-        self.rows.push(
-            cells
-                .into_iter()
-                .map(|cell| {
-                    if cell.is_empty() {
-                        NONE.to_owned()
-                    } else {
-                        printable(&cell).into_owned()
-                    }
-                })
-                .collect(),
-        );
+        let shown = |cell: String| match cell.as_str() {
+            "" => NONE.to_owned(),
+            text => printable(text).into_owned(),
+        };
+        self.rows.push(cells.into_iter().map(shown).collect());
     }
 
     /// Whether it has no rows.

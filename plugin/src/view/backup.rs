@@ -28,13 +28,10 @@ pub fn summary(cluster: &TalosCluster, clock: Clock) -> Option<String> {
 /// The table of `backup list`.
 pub fn table(backups: &[BackupRecord], clock: Clock, wide: bool) -> Table {
     let columns = if wide { 7 } else { 4 };
-    let mut table = Table::new(
-        [
-            "KEY", "AGE", "TRIGGER", "SIZE", "DATABASE", "REVISION", "MACHINE",
-        ]
-        .into_iter()
-        .take(columns),
-    );
+    let headers = [
+        "KEY", "AGE", "TRIGGER", "SIZE", "DATABASE", "REVISION", "MACHINE",
+    ];
+    let mut table = Table::new(headers.into_iter().take(columns));
     for backup in backups {
         let cells = [
             backup.key.clone(),

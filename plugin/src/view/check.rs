@@ -103,6 +103,7 @@ impl Effect {
 }
 
 /// A line of a list, and the lines below it.
+#[derive(Default)]
 struct Item {
     text: String,
     details: Vec<String>,
@@ -113,8 +114,7 @@ impl Item {
     fn new(text: String) -> Self {
         Self {
             text,
-            details: Vec::new(),
-            command: None,
+            ..Self::default()
         }
     }
 }
@@ -122,11 +122,8 @@ impl Item {
 impl Finding {
     fn item(&self) -> Item {
         let line = self.line.map(|line| format!(":{line}")).unwrap_or_default();
-        let place = self
-            .file
-            .as_ref()
-            .map(|file| format!("{file}{line}: "))
-            .unwrap_or_default();
+        let place = self.file.as_ref().map(|file| format!("{file}{line}: "));
+        let place = place.unwrap_or_default();
         let end = if self.command.is_some() { ":" } else { "" };
         let text = format!("{place}{}: {}{end}", self.object, self.message);
         Item {
@@ -139,28 +136,20 @@ impl Finding {
 impl Step {
     fn item(&self) -> Item {
         let source = self.source.as_ref().map(|source| format!("{source}: "));
-        let mut item = Item::new(format!(
-            "{}{}: {}",
-            source.unwrap_or_default(),
-            self.object,
-            self.description
-        ));
+        let source = source.unwrap_or_default();
+        let mut item = Item::new(format!("{source}{}: {}", self.object, self.description));
         if !self.machines.is_empty() {
             let effect = self.effect.describe(&count(self.machines.len(), "machine"));
-            item.details.push(format!(
-                "This {effect}: {}",
-                abridged(&self.machines, LISTED)
-            ));
+            let names = abridged(&self.machines, LISTED);
+            item.details.push(format!("This {effect}: {names}"));
         }
         if !self.settings.is_empty() {
             item.details
                 .push(format!("Settings: {}", abridged(&self.settings, LISTED)));
         }
-        item.details.extend(
-            self.irreversible
-                .iter()
-                .map(|cause| format!("Cannot be undone: {cause}")),
-        );
+        if let Some(cause) = &self.irreversible {
+            item.details.push(format!("Cannot be undone: {cause}"));
+        }
         item
     }
 }
@@ -275,12 +264,9 @@ impl Report {
             lines.extend([String::new(), format!("{title}:")]);
             for item in items {
                 lines.push(format!("  {}", item.text));
-                lines.extend(
-                    item.details
-                        .iter()
-                        .chain(&item.command)
-                        .map(|own| format!("    {own}")),
-                );
+                for detail in item.details.iter().chain(&item.command) {
+                    lines.push(format!("    {detail}"));
+                }
             }
         }
         escaped(lines)
@@ -290,22 +276,14 @@ impl Report {
     pub fn markdown(&self) -> String {
         let mut lines = vec![format!("## {}", self.headline())];
         for (title, items) in self.sections() {
-            lines.extend([
-                String::new(),
-                format!("### {}", escape(&title)),
-                String::new(),
-            ]);
+            lines.push(format!("\n### {}\n", escape(&title)));
             for item in items {
-                let command = item
-                    .command
-                    .map(|own| format!(" {}", code(&own)))
-                    .unwrap_or_default();
+                let command = item.command.map(|command| format!(" {}", code(&command)));
+                let command = command.unwrap_or_default();
                 lines.push(format!("- {}{command}", escape(&item.text)));
-                lines.extend(
-                    item.details
-                        .iter()
-                        .map(|own| format!("  - {}", escape(own))),
-                );
+                for detail in &item.details {
+                    lines.push(format!("  - {}", escape(detail)));
+                }
             }
         }
         lines.join("\n") + "\n"

@@ -3,6 +3,7 @@
 use ichor_api::TalosMachine;
 use ichor_api::machine::{DrainPodStatus, DrainStatus};
 use ichor_api::reason::Reason;
+use ichor_diagnosis::advice::Advice;
 use ichor_diagnosis::operation::of_an_operation;
 use ichor_diagnosis::{Finding, Group, Subject, advice};
 use ichor_text::count;
@@ -10,7 +11,7 @@ use serde::Serialize;
 
 use crate::client::resources::{name_of, namespace_of, node_of};
 use crate::ui::error::ichor;
-use crate::ui::format::{Format, escaped};
+use crate::ui::format::{Format, add_paragraph, escaped};
 use crate::ui::table::Table;
 
 /// Summarizes the drain's progress in one line.
@@ -106,8 +107,7 @@ fn describe(machine: &TalosMachine, drain: Option<&DrainStatus>, format: &Format
             pod.message.clone(),
         ]);
     }
-    lines.push(String::new());
-    lines.extend(table.folded(format.width));
+    add_paragraph(&mut lines, table.folded(format.width));
     let shown = i32::try_from(drain.pods.len()).unwrap_or(i32::MAX);
     if let more @ 1.. = drain.remaining - shown {
         lines.push(format!("and {more} more"));
@@ -123,11 +123,9 @@ fn describe(machine: &TalosMachine, drain: Option<&DrainStatus>, format: &Format
         )
     };
     if !drain.pods.iter().all(is_leaving) {
-        lines.extend([
-            String::new(),
-            "To see how to unblock the drain:".to_owned(),
-            format!("  {}{here}", ichor("why", name)),
-        ]);
+        let text = "To see how to unblock the drain:";
+        let why = Advice::run(text, ichor("why", name), &here);
+        add_paragraph(&mut lines, why.lines());
     }
     lines
 }

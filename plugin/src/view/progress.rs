@@ -15,11 +15,12 @@ use ichor_diagnosis::operation::action;
 use ichor_diagnosis::progress::{self, Progress, Stage, Step, Work};
 use ichor_diagnosis::{Group, State};
 use ichor_text::{abridged, count, printable};
+use itertools::Itertools as _;
 
 use self::log::Log;
 use super::rollout;
 use crate::client::resources::name_of;
-use crate::ui::format::Format;
+use crate::ui::format::{Format, add_paragraph};
 use crate::ui::table::Table;
 
 const BAR_WIDTH: usize = 20;
@@ -113,8 +114,7 @@ impl Display {
         lines.extend(message.filter(|_| !is_in_row));
         let table = table(progress, self.has_all_rows, format.clock);
         if !table.is_empty() {
-            lines.push(String::new());
-            lines.extend(table.wrapping(format.width));
+            add_paragraph(&mut lines, table.wrapping(format.width));
         }
         lines
     }
@@ -157,12 +157,8 @@ fn headline(
         let mut hops = hops.iter().filter(|hop| hop.0 == component);
         let (from, to) = (hops.clone().next()?.1.as_deref(), &hops.next_back()?.2);
         let extensions = statuses().find_map(|s| s.talos.as_ref()?.extensions.as_deref());
-        Some(describe(
-            component,
-            from,
-            to,
-            extensions.filter(|_| component == Component::Talos),
-        ))
+        let extensions = extensions.filter(|_| component == Component::Talos);
+        Some(describe(component, from, to, extensions))
     });
     let versions = each.reduce(|talos, kubernetes| format!("{talos}, {kubernetes}"));
     let rest =
@@ -221,10 +217,7 @@ pub fn time_left(progress: &Progress<'_>, group: &Group<'_>, pace: Pace, clock: 
         .filter(|_| current.kubernetes_target().is_none());
     let machines = progress.machines().len();
     let per_upgrade = i64::try_from(machines + 2 * control_planes.len()).unwrap_or(i64::MAX);
-    let open = progress
-        .steps
-        .iter()
-        .filter(|step| !step.is_done() && step.stage != Stage::Skipped);
+    let open = progress.steps.iter().filter(|step| is_open(step));
     let unmeasured = open.filter(|step| measured.is_none() || step.entry.is_none());
     let rest: Option<i64> = unmeasured
         .map(|step| match step.work {
@@ -240,6 +233,10 @@ pub fn time_left(progress: &Progress<'_>, group: &Group<'_>, pace: Pace, clock: 
         (Some(own), None) => format!(", {} left in this operation", about(own)),
         (own, Some(rest)) => format!(", {} left", about(own.unwrap_or_default() + rest)),
     }
+}
+
+fn is_open(step: &Step<'_>) -> bool {
+    !step.is_done() && step.stage != Stage::Skipped
 }
 
 fn title(step: &Step<'_>) -> String {
@@ -268,13 +265,9 @@ fn table(progress: &Progress<'_>, has_all_rows: bool, clock: Clock) -> Table {
     let rows = progress.machines();
     let mut table = Table::new(["MACHINE", "STATE", "DETAILS"]);
     for row in &rows {
-        let open = row
-            .iter()
-            .find(|step| !step.is_done() && step.stage != Stage::Skipped);
-        let Some(step) = open
-            .or(row.iter().rfind(|step| !step.is_done()))
-            .or(row.last())
-        else {
+        let open = row.iter().find(|step| is_open(step));
+        let unfinished = open.or(row.iter().rfind(|step| !step.is_done()));
+        let Some(step) = unfinished.or(row.last()) else {
             continue;
         };
         let entry = step
@@ -293,9 +286,7 @@ fn table(progress: &Progress<'_>, has_all_rows: bool, clock: Clock) -> Table {
             (Some(entry), _) => entry.message.clone(),
             _ if step.is_done() => {
                 let last = row.iter().filter(|own| !matches!(own.work, Work::Kubernetes(step) if step != KubernetesStep::Kubelet));
-                last.map(|own| title(own) + &took(own))
-                    .collect::<Vec<_>>()
-                    .join(", ")
+                last.map(|own| title(own) + &took(own)).join(", ")
             }
             (None, Some(done)) => format!("{} done; next: {}", title(done), title(step)),
             (None, None) => format!("next: {}", title(step)),

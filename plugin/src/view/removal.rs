@@ -12,11 +12,12 @@ use ichor_diagnosis::progress::running_version;
 use ichor_diagnosis::{Group, findings};
 use ichor_text::printable;
 use ichor_text::shell::Command;
+use itertools::Itertools as _;
 use serde::Serialize;
 
 use crate::client::resources::{name_of, namespace_of, node_of};
 use crate::ui::error::ichor;
-use crate::ui::format::{Format, escaped};
+use crate::ui::format::{Format, add_paragraph, escaped};
 use crate::ui::table::Table;
 use crate::view::drain;
 use crate::view::status::{etcd_word, is_cordoned, is_under_pressure};
@@ -28,11 +29,8 @@ fn next_step(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Opti
             "The agent has not reported{since}, so this status is stale. To check the agent:"
         );
         let here = format.given.at(group.namespace);
-        return Some(Advice::run(
-            text,
-            Command::new("kubectl ichor doctor"),
-            &here,
-        ));
+        let doctor = Command::new("kubectl ichor doctor");
+        return Some(Advice::run(text, doctor, &here));
     }
     if machine.is_being_deleted() {
         return Some(Advisor::new(group, format.into()).removal(machine));
@@ -81,10 +79,7 @@ fn headline(machine: &TalosMachine, format: &Format) -> String {
 fn place(machine: &TalosMachine, group: &Group<'_>) -> String {
     let etcd = group.etcd();
     let version = |component| {
-        Some(format!(
-            "{component} {}",
-            running_version(machine, component)?
-        ))
+        running_version(machine, component).map(|version| format!("{component} {version}"))
     };
     let parts = [
         Some(format!(
@@ -99,7 +94,7 @@ fn place(machine: &TalosMachine, group: &Group<'_>) -> String {
         version(Component::Talos),
         version(Component::Kubernetes),
     ];
-    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+    parts.into_iter().flatten().join(", ")
 }
 
 fn steps(removal: &RemovalStatus, clock: Clock) -> Vec<String> {
@@ -117,7 +112,6 @@ fn steps(removal: &RemovalStatus, clock: Clock) -> Vec<String> {
 
 /// Renders one machine's state, the progress of its removal, and the next step.
 pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<String> {
-    let clock = format.clock;
     if !machine.is_being_deleted()
         && let Some(matter) = of_an_operation(machine, group)
             .map(|step| findings::unreported_by(&step, machine, group).unwrap_or(step))
@@ -162,11 +156,9 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
     lines.push(place(machine, group));
     if machine.is_being_deleted() {
         if let Some(removal) = machine.removal() {
-            let table = steps(removal, clock);
             // In a log, each step already has its line.
-            if !table.is_empty() && !format.is_log() {
-                lines.push(String::new());
-                lines.extend(table);
+            if !format.is_log() {
+                add_paragraph(&mut lines, steps(removal, format.clock));
             }
             if let Some(by) = &removal.last_worker_waived_by {
                 lines.push(format!(
@@ -197,8 +189,7 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
         }
     }
     if let Some(advice) = next_step(machine, group, format) {
-        lines.push(String::new());
-        lines.extend(advice.lines());
+        add_paragraph(&mut lines, advice.lines());
     }
     let stands = machine
         .condition(REMOVAL)

@@ -3,16 +3,16 @@
 use anstyle::AnsiColor;
 use ichor_api::operation::NodeAction;
 use ichor_diagnosis::advice::Advice;
-use ichor_rules::Check;
-use ichor_rules::{Rule, Verdict};
+use ichor_rules::{Check, Rule, Verdict};
 use ichor_storage::{Answer, Assessment};
 use ichor_text::{abridged, count};
+use itertools::Itertools as _;
 
 use crate::plan::replace::{Report, Step};
 use crate::plan::rollout::RolloutPlan;
 use crate::plan::{Plan, PlanPod, grouped};
 use crate::ui::error::Error;
-use crate::ui::format::{Format, escaped};
+use crate::ui::format::{Format, add_paragraph, escaped};
 use crate::ui::table::Table;
 
 /// The maximum number of pods to list for one reason.
@@ -72,8 +72,7 @@ pub fn answer_for(plan: &Plan, done: &str, format: &Format, wide: bool) -> Vec<S
     let headline = format.headline(colour, word, &rest);
     let mut lines = Vec::new();
     if wide {
-        lines.push(String::new());
-        lines.extend(tables(plan, format.width));
+        add_paragraph(&mut lines, tables(plan, format.width));
     } else {
         let others = blocking.iter().skip(1);
         lines.extend(others.map(|check| format!("Also: {}.", check.cause.message)));
@@ -140,8 +139,8 @@ pub fn warnings(work: &str, plans: Result<&[Plan], &Error>) -> Vec<String> {
     }
     let actions = plans.iter().filter(|plan| plan.action.is_some());
     lines.extend(escaped(risk_lines(actions.clone()).take(WARNINGS)));
-    let unseen: std::collections::BTreeSet<_> = actions.flat_map(|p| &p.unseen).collect();
-    lines.extend(escaped(unseen.into_iter().map(not_checked)));
+    let unseen = actions.flat_map(|p| &p.unseen).sorted().dedup();
+    lines.extend(escaped(unseen.map(not_checked)));
     lines
 }
 
@@ -168,8 +167,7 @@ fn tables(plan: &Plan, width: Option<usize>) -> Vec<String> {
                 pod.detail.clone(),
             ]);
         }
-        lines.push(String::new());
-        lines.extend(pods.folded(width));
+        add_paragraph(&mut lines, pods.folded(width));
     }
     lines
 }
@@ -178,7 +176,7 @@ fn tables(plan: &Plan, width: Option<usize>) -> Vec<String> {
 const NAMED: usize = 5;
 
 /// One line for all volumes with the same answer and reason.
-pub fn volume_lines(volumes: &[Assessment], wide: bool) -> Vec<String> {
+fn volume_lines(volumes: &[Assessment], wide: bool) -> Vec<String> {
     let mut sorted = Vec::from_iter(volumes);
     sorted.sort_by(|a, b| (a.verdict, &a.message).cmp(&(b.verdict, &b.message)));
     let groups =
@@ -190,18 +188,11 @@ pub fn volume_lines(volumes: &[Assessment], wide: bool) -> Vec<String> {
             Answer::Safe => "Safe",
         };
         let names: Vec<_> = group.iter().map(|volume| volume.name.as_str()).collect();
-        format!(
-            "  {word}: {} ({})",
-            abridged(&names, NAMED),
-            group[0].message
-        )
+        let (names, cause) = (abridged(&names, NAMED), &group[0].message);
+        format!("  {word}: {names} ({cause})")
     });
-    volumes
-        .first()
-        .map(|_| "Volumes:".to_owned())
-        .into_iter()
-        .chain(lines)
-        .collect()
+    let title = volumes.first().map(|_| "Volumes:".to_owned());
+    title.into_iter().chain(lines).collect()
 }
 
 impl RolloutPlan {
@@ -228,11 +219,8 @@ impl RolloutPlan {
                 cause.unwrap_or_default(),
             ]);
         }
-        let mut lines = vec![
-            format.headline(colour, answer_word, &summary),
-            String::new(),
-        ];
-        lines.extend(table.folded(format.width));
+        let mut lines = vec![format.headline(colour, answer_word, &summary)];
+        add_paragraph(&mut lines, table.folded(format.width));
         for plan in self.machines.iter().filter(|_| wide) {
             lines.extend([String::new(), format!("{}:", plan.machine)]);
             lines.extend(answer(plan, format, true));

@@ -22,11 +22,12 @@ use ichor_rules::count::counts_as_approved;
 use ichor_rules::etcd::database::{Fullness, percent};
 use ichor_text::shell::Command;
 use ichor_text::{abridged, count};
+use itertools::Itertools as _;
 
 use crate::client::resources::{name_of, node_of};
 use crate::plan::judge::lock_line;
 use crate::ui::error::ichor;
-use crate::ui::format::{Format, escaped};
+use crate::ui::format::{Format, add_paragraph, escaped};
 use crate::ui::table::Table;
 use crate::view::backup::size;
 use crate::view::rollout;
@@ -157,19 +158,18 @@ fn etcd_line(etcd: Option<&EtcdStatus>, clock: Clock) -> String {
     parts.push(if etcd.alarms.is_empty() {
         "no alarms".to_owned()
     } else {
-        let alarms = etcd.alarms.iter().map(|alarm| {
+        let mut alarms = etcd.alarms.iter().map(|alarm| {
             let member = etcd.members.iter().find(|m| m.id == alarm.member_id);
             let name = member.map_or(&alarm.member_id, |m| &m.name);
             format!("{name}: {}", alarm.alarm)
         });
-        format!("ALARMS: {}", alarms.collect::<Vec<_>>().join("; "))
+        format!("ALARMS: {}", alarms.join("; "))
     });
-    let mut line = parts.join(", ") + &as_of(etcd, clock);
-    if !etcd.message.is_empty() {
-        line.push_str(": ");
-        line.push_str(&etcd.message);
+    let line = parts.join(", ") + &as_of(etcd, clock);
+    match etcd.message.as_str() {
+        "" => line,
+        message => format!("{line}: {message}"),
     }
-    line
 }
 
 /// Formats the age of the etcd status. Piped output omits it, because every etcd probe would
@@ -352,11 +352,8 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
         && !group.machines.iter().any(|m| is_ready(m))
         && group.machines.iter().any(is_unchecked);
     if cluster.status.is_none() || is_adopting {
-        return told(
-            AnsiColor::Yellow,
-            "new",
-            ": waiting for the agent's first report.",
-        );
+        let rest = ": waiting for the agent's first report.";
+        return told(AnsiColor::Yellow, "new", rest);
     }
     if reachability::is_site_cut_off(group) {
         let rest = ": the agent cannot reach any machine, so the state of etcd is unknown.";
@@ -373,8 +370,7 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
     if names.is_empty() {
         names.extend(of_cluster.iter().map(|m| m.wait.reason.as_str()));
     }
-    let mut seen = std::collections::BTreeSet::new();
-    names.retain(|name| seen.insert(*name));
+    let names = names.into_iter().unique().collect_vec();
     let quorum = if reachability::are_most_cut_off(group.machines.iter().copied()) {
         ". The agent cannot reach most machines, although their Nodes are Ready".to_owned()
     } else if let Some(running) =
@@ -415,11 +411,8 @@ fn verdict(group: &Group<'_>, matters: &[Finding<'_>], format: &Format) -> Strin
 /// Mentions a rollout while none of its machines is in flight.
 fn unfinished_rollout(group: &Group<'_>, clock: Clock) -> Option<String> {
     let operation = group.rollouts().next()?;
-    let state = group
-        .change_of(operation, clock.now)?
-        .state
-        .as_str()
-        .to_lowercase();
+    let change = group.change_of(operation, clock.now)?;
+    let state = change.state.as_str().to_lowercase();
     Some(format!("; {} {state}", action(operation)))
 }
 
@@ -444,11 +437,8 @@ fn activity(group: &Group<'_>) -> Option<String> {
         Some(machine) => vec![machine],
         None => rollout::Machines::of(operation).in_flight,
     };
-    Some(format!(
-        "{} {}",
-        operation_words(operation).1,
-        abridged(&names, 3)
-    ))
+    let (_, verb) = operation_words(operation);
+    Some(format!("{verb} {}", abridged(&names, 3)))
 }
 
 /// Describes how many more voter failures etcd tolerates, if a voter is unhealthy.
@@ -532,8 +522,7 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
             ));
         }
         if wide && let Some(cluster) = group.cluster {
-            lines.push(String::new());
-            lines.extend(escaped(details(group, cluster, format.clock)));
+            add_paragraph(&mut lines, escaped(details(group, cluster, format.clock)));
         }
         if let Some(etcd) = group.etcd() {
             lines.extend(databases(etcd, &here, format, wide));
@@ -558,17 +547,17 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
         };
         let (quiet, telling): (Vec<_>, Vec<_>) = group.machines.iter().partition(|m| is_quiet(m));
         if !telling.is_empty() {
-            lines.push(String::new());
             let table = machine_table(group, &telling, format, wide);
             let fit = if wide { Table::folded } else { Table::fitting };
-            lines.extend(fit(&table, format.width));
+            add_paragraph(&mut lines, fit(&table, format.width));
         }
         match quiet.as_slice() {
             [] => {}
             [one] => lines.push(format!("{} is a healthy worker.", name_of(&one.metadata))),
             all => lines.push(format!("{} workers are healthy.", all.len())),
         }
-        lines.extend(first_step(&matters, group, format));
+        let step = first_step(&matters, group, format);
+        add_paragraph(&mut lines, step.into_iter().flat_map(Advice::lines));
     }
     if trouble_in.is_empty() {
         let waits = |group: &Group<'_>| {
@@ -579,44 +568,35 @@ pub fn lines(groups: &[Group<'_>], format: &Format, wide: bool) -> Vec<String> {
             Some(Advisor::new(group, format.into()).approve(machine).lines())
         };
         if let Some(told) = groups.iter().find_map(waits) {
-            lines.push(String::new());
-            lines.extend(told);
+            add_paragraph(&mut lines, told);
         }
     }
     trouble_in.dedup();
-    let here = match trouble_in.as_slice() {
-        [] => None,
-        [one] => Some(format.given.at(one)),
-        _ => Some(format!(" -A{}", format.given.flags())),
+    let command = match trouble_in.as_slice() {
+        [] => return lines,
+        _ if is_agent_silent => format!("  kubectl ichor doctor{}", format.given.flags()),
+        [one] => format!("  kubectl ichor why{}", format.given.at(one)),
+        _ => format!("  kubectl ichor why -A{}", format.given.flags()),
     };
-    if let Some(here) = here {
-        let command = if is_agent_silent {
-            format!("  kubectl ichor doctor{}", format.given.flags())
-        } else {
-            format!("  kubectl ichor why{here}")
-        };
-        if lines
-            .last()
-            .is_none_or(|line| !line.starts_with("  kubectl"))
-        {
-            lines.push(String::new());
-        }
-        lines.extend(["For causes and fixes:".to_owned(), command]);
+    if lines
+        .last()
+        .is_none_or(|line| !line.starts_with("  kubectl"))
+    {
+        lines.push(String::new());
     }
+    lines.extend(["For causes and fixes:".to_owned(), command]);
     lines
 }
 
 /// The first step that `why` advises, unless the summary already has it.
-fn first_step(matters: &[Finding<'_>], group: &Group<'_>, format: &Format) -> Vec<String> {
-    let first = matters.iter().find(|matter| matter.is_urgent(group));
-    let first = first
-        .filter(|matter| !matter.is_held(group) && group.agents_silence(format.clock).is_none());
+fn first_step(matters: &[Finding<'_>], group: &Group<'_>, format: &Format) -> Option<Advice> {
+    let first = matters.iter().find(|matter| matter.is_urgent(group))?;
     // Only `why` reads the storage, and so knows whether the data can be moved instead of lost.
-    let first = first.filter(|matter| matter.wait.reason != BlockedReason::LocalData);
-    let advice = first.and_then(|matter| advice::of(matter, group, format).first());
-    let is_why = |command: &String| command.starts_with("kubectl ichor why");
-    match advice.filter(|advice| !advice.command.iter().any(is_why)) {
-        Some(advice) => [String::new()].into_iter().chain(advice.lines()).collect(),
-        None => Vec::new(),
+    let needs_storage = first.wait.reason == BlockedReason::LocalData;
+    if needs_storage || first.is_held(group) || group.agents_silence(format.clock).is_some() {
+        return None;
     }
+    let is_why = |command: &String| command.starts_with("kubectl ichor why");
+    let advice = advice::of(first, group, format).first();
+    advice.filter(|advice| !advice.command.iter().any(is_why))
 }

@@ -46,13 +46,14 @@ impl Preview {
             count(steps.len(), "step"),
             count(self.reboots, "reboot")
         );
-        let mut lines = vec![if plan.talos_is_independent && self.holds.is_empty() {
+        let is_independent = |component: &Component| match component {
+            Component::Talos => plan.talos_is_independent,
+            Component::Kubernetes => plan.kubernetes_is_independent,
+        };
+        let first = Component::ALL.into_iter().find(is_independent);
+        let verdict = if let Some(first) = first.filter(|_| self.holds.is_empty()) {
             format!(
-                "The upgrade of {name} is blocked after its Talos patch release, which is installed first."
-            )
-        } else if plan.kubernetes_is_independent && self.holds.is_empty() {
-            format!(
-                "The upgrade of {name} is blocked after its Kubernetes patch release, which is installed first."
+                "The upgrade of {name} is blocked after its {first} patch release, which is installed first."
             )
         } else if self.is_blocked() {
             format!("The upgrade of {name} is blocked.")
@@ -62,7 +63,8 @@ impl Preview {
             format!("The upgrade of {name} has {extent}, and cannot start yet:")
         } else {
             format!("{name} can be upgraded in {extent}.")
-        }];
+        };
+        let mut lines = vec![verdict];
         let is_new = |wait: &&Obstacle| {
             is_failure(wait) || self.obstacles.iter().all(|o| o.reason != wait.reason)
         };
@@ -110,15 +112,11 @@ impl Preview {
                 Interruption::Job => "Jobs, which fail if they have no retries left",
                 Interruption::Switchover => "Databases, for a switchover",
             };
-            format!(
-                "{title}: {}",
-                abridged(&names.iter().map(String::as_str).collect::<Vec<_>>(), shown)
-            )
+            let names: Vec<_> = names.iter().map(String::as_str).collect();
+            format!("{title}: {}", abridged(&names, shown))
         });
-        api.map(str::to_owned)
-            .into_iter()
-            .chain(workloads)
-            .collect()
+        let api = api.map(str::to_owned);
+        api.into_iter().chain(workloads).collect()
     }
 }
 
@@ -144,10 +142,8 @@ fn step(hop: &Hop, extensions: Option<&str>, shown: usize) -> (String, Vec<Strin
             "Backup: before the first machine, and before the last control plane.".to_owned(),
         );
     }
-    details.extend(
-        hop.point_of_no_return
-            .iter()
-            .map(|point| format!("Point of no return: {point}.")),
-    );
+    if let Some(point) = &hop.point_of_no_return {
+        details.push(format!("Point of no return: {point}."));
+    }
     (title, details)
 }

@@ -10,7 +10,7 @@ use tokio::sync::watch::Sender;
 
 use crate::client::session::Session;
 use crate::plan::advice::cluster;
-use crate::ui::format::Format;
+use crate::ui::format::{Format, add_paragraph};
 use crate::view::why;
 
 /// How often a watch reads the cluster again while its work has stopped.
@@ -61,19 +61,11 @@ impl Topic {
             causes.extend(explained.iter().map(|(f, _)| (f.cause(), f.bare_cause())));
             why::paragraphs(explained, format)
         };
-        let paragraphs = Box::pin(cluster(
-            session,
-            &session.namespace,
-            &self.cluster,
-            format,
-            is_shown,
-            render,
-        ))
-        .await;
-        let lines = paragraphs
-            .into_iter()
-            .flat_map(|lines| std::iter::once(String::new()).chain(lines))
-            .collect();
+        let (namespace, mut lines) = (&session.namespace, Vec::new());
+        let paragraphs = cluster(session, namespace, &self.cluster, format, is_shown, render);
+        for paragraph in Box::pin(paragraphs).await {
+            add_paragraph(&mut lines, paragraph);
+        }
         Explanation { lines, causes }
     }
 }

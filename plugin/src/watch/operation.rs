@@ -111,21 +111,13 @@ pub async fn print(
         Some(topic) => topic.explain(session, &format).await,
         None => explain::Explanation::default(),
     };
-    let (namespace, cluster) = (
-        Some(&*session.namespace),
-        Some(&*operation.spec.cluster_ref.name),
-    );
+    let cluster = Some(operation.spec.cluster_ref.name.as_str());
     // The operation's status is shown even if nothing else can be read.
-    let read = Box::pin(Objects::read(session, namespace, cluster)).await;
+    let read = Box::pin(Objects::read(session, Some(&session.namespace), cluster)).await;
     let mut objects = read.unwrap_or_default();
     objects.operations = vec![operation.clone()];
-    let lines = lines(
-        &mut display,
-        operation,
-        &objects.cluster(cluster),
-        None,
-        &format,
-    );
+    let group = objects.cluster(cluster);
+    let lines = lines(&mut display, operation, &group, None, &format);
     io.out_lines(&lines);
     io.out_lines(explain::without_causes_in(&lines, &explanation));
 }

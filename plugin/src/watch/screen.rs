@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::{Debug, Write as _};
 
 use ichor_text::wrap::columns;
+use itertools::Itertools as _;
 
 use crate::ui::io::{Io, Size};
 
@@ -27,13 +28,12 @@ impl Screen {
             return self.append(io, lines);
         }
         let size = (io.size)();
-        let mut lines: Vec<String> = lines
+        let wrapped = lines
             .iter()
-            .flat_map(|line| {
-                let wrapped = io.prepare(line, true);
-                wrapped.split('\n').map(str::to_owned).collect::<Vec<_>>()
-            })
-            .collect();
+            .map(|line| io.prepare(line, true))
+            .collect_vec();
+        let wrapped = wrapped.iter().flat_map(|text| text.split('\n'));
+        let mut lines = wrapped.map(str::to_owned).collect_vec();
         if let Some(size) = size.filter(|_| !is_last) {
             fit(&mut lines, size);
         }
@@ -56,7 +56,7 @@ impl Screen {
 
     /// Prints the lines that the previous frame lacks. A wider column is not a change.
     fn append(&mut self, io: &mut Io<'_>, lines: &[String]) {
-        let words = |line: &String| line.split_whitespace().collect::<Vec<_>>().join(" ");
+        let words = |line: &String| line.split_whitespace().join(" ");
         let is_new = |line: &&String| !line.is_empty() && !self.shown.contains(&words(line));
         io.out_lines(lines.iter().filter(is_new));
         self.shown = lines.iter().map(words).collect();

@@ -34,16 +34,11 @@ pub async fn run(
         display: Display::new(Pace::of(&history.changes)),
         last: None,
     };
-    let watch = Watch::new(
-        session,
-        Objects {
-            machines,
-            ..Objects::default()
-        },
-    )
-    .required::<TalosCluster>(Select::Name(name))
-    .required::<TalosOperation>(Select::Cluster(name))
-    .optional::<TalosMachine>(Select::Cluster(name));
+    let mut watch = Watch::new(session, Objects::default())
+        .required::<TalosCluster>(Select::Name(name))
+        .required::<TalosOperation>(Select::Cluster(name))
+        .optional::<TalosMachine>(Select::Cluster(name));
+    watch.store.objects.machines = machines;
     let mut has_seen_versions = false;
     let followed = watch.follow(io, |store, format| {
         let Some(cluster) = store.objects.clusters.first() else {
@@ -56,10 +51,8 @@ pub async fn run(
             has_seen_versions = true;
             view.describe(cluster, store, format)
         } else if has_seen_versions {
-            (
-                vec![format!("{name}: the target versions were changed")],
-                Some(exit::ERROR),
-            )
+            let line = format!("{name}: the target versions were changed");
+            (vec![line], Some(exit::ERROR))
         } else {
             let line = format!("{name}: waiting for the versions to be merged and synced");
             (vec![line], None)
@@ -101,14 +94,11 @@ impl View {
     ) -> (Vec<String>, Option<u8>) {
         let name = name_of(&cluster.metadata);
         let Some(condition) = cluster.up_to_date() else {
-            return if cluster.manages_versions() {
-                (vec![format!("{name}: waiting for the agent")], None)
-            } else {
-                (
-                    vec![format!("{name}: the target versions were removed")],
-                    Some(exit::ERROR),
-                )
-            };
+            if cluster.manages_versions() {
+                return (vec![format!("{name}: waiting for the agent")], None);
+            }
+            let line = format!("{name}: the target versions were removed");
+            return (vec![line], Some(exit::ERROR));
         };
         let current = cluster
             .upgrade_status()

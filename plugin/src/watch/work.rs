@@ -8,7 +8,6 @@ use ichor_api::history::TalosHistoryStatus;
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
 use ichor_diagnosis::advice::Advice;
-use ichor_diagnosis::change::Change;
 use ichor_diagnosis::findings::patch::readiness;
 use ichor_diagnosis::history::{self, PatchSummary};
 use ichor_diagnosis::{Group, State, findings};
@@ -110,13 +109,8 @@ pub async fn operation(session: &Session, name: &str, io: &mut Io<'_>) -> Result
     let read = || resources::operation(reader, name);
     let has_reacted = async || Ok((read().await?.phase() != OperationPhase::Paused).then_some(()));
     wait::until(Duration::from_millis(500), REACTION * 2, has_reacted).await?;
-    Box::pin(super::operation::follow(
-        session,
-        &mut read().await?,
-        None,
-        io,
-    ))
-    .await
+    let mut current = read().await?;
+    Box::pin(super::operation::follow(session, &mut current, None, io)).await
 }
 
 async fn patch(session: &Session, cluster: &str, name: &str, io: &mut Io<'_>) -> Result<u8, Error> {
@@ -139,20 +133,18 @@ async fn patch(session: &Session, cluster: &str, name: &str, io: &mut Io<'_>) ->
             Some(summary.as_slice()),
             format.clock.now,
         );
-        let Some(Change { record, state, .. }) = all.into_iter().rfind(|c| c.record.is_patch())
-        else {
+        let Some(change) = all.into_iter().rfind(|c| c.record.is_patch()) else {
             return Frame::lines([format!("The agent does not apply patch {name}.")])
                 .ending(exit::WAIT);
         };
         let mut machines = group.machines.iter().filter(|m| !is_off(m));
         let is_removing =
             group.patch(name).is_none() && machines.any(|m| findings::patch::is_removing(m));
-        let state = if is_removing && state == State::Done {
-            State::Running
-        } else {
-            state
+        let state = match change.state {
+            State::Done if is_removing => State::Running,
+            state => state,
         };
-        let mut lines = progress::patch::lines(&record, state, &group, format);
+        let mut lines = progress::patch::lines(&change.record, state, &group, format);
         let needs_reboot = state != State::Done && awaits_manual_reboot(name, &group);
         if needs_reboot {
             let command = reboot_command(&group.machines, TalosMachine::waits_for_boot);
@@ -161,7 +153,7 @@ async fn patch(session: &Session, cluster: &str, name: &str, io: &mut Io<'_>) ->
         }
         let is_stopped = matches!(state, State::NeedsAction | State::Paused) || needs_reboot;
         let soon = Instant::now() + REACTION;
-        if record.total > 0 && state != State::NeedsAction {
+        if change.record.total > 0 && state != State::NeedsAction {
             deadline = if is_stopped { deadline.min(soon) } else { soon };
         }
         let code = match state {

@@ -4,7 +4,7 @@ use ichor_import::BaseAudit;
 use ichor_text::abridged;
 use ichor_text::shell::Command;
 
-use crate::client::resources::name_of;
+use crate::client::resources::names_of;
 use crate::ui::error::ichor;
 
 /// Names the stale values of `source`. The caller adds the command.
@@ -19,11 +19,7 @@ pub fn stale(audit: &BaseAudit, source: &str) -> Option<String> {
 /// Names the machines without an install disk, and the command that prints a patch for the first.
 pub fn disks(audit: &BaseAudit) -> Option<(String, String)> {
     let first = audit.disks.first()?;
-    let names: Vec<_> = audit
-        .disks
-        .iter()
-        .map(|own| name_of(&own.machine.metadata))
-        .collect();
+    let names = names_of(audit.disks.iter().map(|disk| &disk.machine));
     let message = format!(
         "no patch names the install disk of {}, so an installation on a new disk is blocked, or wipes the base's disk if the base names one. Apply or commit a patch for each machine, with the DISK that talosctl get systemdisk shows. To print the patch for {}:",
         abridged(&names, 10),

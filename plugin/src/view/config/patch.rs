@@ -9,7 +9,7 @@ use ichor_diagnosis::{Group, State, Subject};
 use serde::Serialize;
 
 use crate::client::resources::{name_of, namespace_of};
-use crate::ui::format::{Format, escaped};
+use crate::ui::format::{Format, add_paragraph, escaped};
 use crate::ui::table::Table;
 
 #[derive(Serialize)]
@@ -76,11 +76,8 @@ impl<'a> Report<'a> {
             self.message.clone(),
         ];
         let mut table = Table::new(["MACHINE", "STATE", "REASON", "SINCE", "MESSAGE"]);
-        for machine in self
-            .machines
-            .iter()
-            .filter(|machine| all || machine.state != PatchState::Applied)
-        {
+        let is_shown = |machine: &&PatchedMachine| all || machine.state != PatchState::Applied;
+        for machine in self.machines.iter().filter(is_shown) {
             let since = format.clock.age(machine.since.as_ref());
             table.row([
                 machine.name.clone(),
@@ -91,12 +88,10 @@ impl<'a> Report<'a> {
             ]);
         }
         if !table.is_empty() {
-            lines.push(String::new());
-            lines.extend(table.folded(format.width));
+            add_paragraph(&mut lines, table.folded(format.width));
         }
         if let Some(advice) = self.advice.clone() {
-            lines.push(String::new());
-            lines.extend(advice.lines());
+            add_paragraph(&mut lines, advice.lines());
         }
         escaped(lines)
     }

@@ -1,11 +1,10 @@
 //! Renders `config plan`: the machines that each patch reaches, and how each path is applied.
 
-use std::collections::BTreeSet;
-
 use ichor_machine_config::disruption::restarted;
 use ichor_machine_config::{Class, Entry, Risk};
 use ichor_rollout::stored::map_of;
 use ichor_text::{abridged, count};
+use itertools::Itertools as _;
 use serde::Serialize;
 
 use crate::ui::format::escaped;
@@ -170,17 +169,15 @@ impl Patch {
                 .changes
                 .iter()
                 .filter(|c| c.restarts && c.action.is_sent());
-            let names: BTreeSet<_> = restarting.map(|c| restarted(map_of(&c.path))).collect();
+            let names = restarting.map(|c| restarted(map_of(&c.path)));
+            let names = names.sorted().dedup().join(", ");
             if !names.is_empty() {
-                let names = Vec::from_iter(names).join(", ");
                 lines.push(format!("  Restarts: {names}."));
             }
         }
-        lines.extend(
-            self.warnings
-                .iter()
-                .map(|warning| format!("  Warning: {warning}.")),
-        );
+        for warning in &self.warnings {
+            lines.push(format!("  Warning: {warning}."));
+        }
         lines
     }
 }
@@ -194,16 +191,11 @@ impl Report {
     /// The paths of the changes for which `which` is true.
     pub fn paths(&self, which: impl Fn(&Change) -> bool) -> Vec<&str> {
         let changes = self.changes().filter(|change| which(change));
-        let paths: BTreeSet<_> = changes.map(|change| change.path.as_str()).collect();
-        paths.into_iter().collect()
+        changes.map(|c| c.path.as_str()).sorted().dedup().collect()
     }
 
     pub fn lines(&self, width: Option<usize>) -> Vec<String> {
-        let mut paragraphs: Vec<_> = self
-            .patches
-            .iter()
-            .map(|patch| patch.lines(width))
-            .collect();
+        let mut paragraphs = self.patches.iter().map(|p| p.lines(width)).collect_vec();
         if self.changes().any(|change| change.action == Action::Set) {
             paragraphs.push(vec![
                 "Set has no effect on a machine that already has the value.".to_owned(),

@@ -45,12 +45,8 @@ impl Log {
         for step in &progress.steps {
             let (result, detail) = match (step.stage, step.entry) {
                 (Stage::In(State::Done), _) => ("done", took(step)),
-                (Stage::Skipped, entry) => (
-                    "skipped",
-                    entry
-                        .map(|own| format!(" ({})", own.message))
-                        .unwrap_or_default(),
-                ),
+                (Stage::Skipped, Some(entry)) => ("skipped", format!(" ({})", entry.message)),
+                (Stage::Skipped, None) => ("skipped", String::new()),
                 _ => continue,
             };
             let text = format!("{} {result}", title(step));

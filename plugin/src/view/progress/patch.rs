@@ -9,7 +9,7 @@ use ichor_text::{count, printable};
 
 use super::{ROWS, bar, colour};
 use crate::client::resources::name_of;
-use crate::ui::format::Format;
+use crate::ui::format::{Format, add_paragraph};
 use crate::ui::table::Table;
 
 /// The frame for `change`, an edit or a deletion of a patch.
@@ -62,8 +62,7 @@ pub fn lines(
     }
     let mut lines = vec![headline, format!("{}, {tally}", bar(percent))];
     if !table.is_empty() {
-        lines.push(String::new());
-        lines.extend(table.wrapping(format.width));
+        add_paragraph(&mut lines, table.wrapping(format.width));
     }
     lines
 }

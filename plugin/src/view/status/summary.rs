@@ -15,6 +15,7 @@ use ichor_rules::membership::may_be_member;
 use ichor_schedule::window::{self, Closed};
 use ichor_text::{abridged, count, printable};
 use ichor_upgrade::{Plan, Version, extensions, list_pins};
+use itertools::Itertools as _;
 use kube::api::ObjectMeta;
 
 use super::MATTERS;
@@ -31,15 +32,13 @@ pub(super) fn lines(
     let mut rows = Vec::new();
     if let Some(cluster) = group.cluster {
         let changes = group.changes(clock.now);
+        let backups = backup::summary(cluster, clock);
+        let backups = backups.unwrap_or("off, because spec.backup is not set".to_owned());
         rows.extend([
             ("Versions", versions(group)),
             ("Next", next(cluster, group, &changes, clock)),
             ("Last", last(&changes, clock)),
-            (
-                "Backups",
-                backup::summary(cluster, clock)
-                    .unwrap_or("off, because spec.backup is not set".to_owned()),
-            ),
+            ("Backups", backups),
         ]);
         rows.extend(list_pins(cluster, &group.machines).map(|text| ("Pins", text)));
         let pace = Pace::of(changes.iter().map(|change| &change.record));
@@ -49,12 +48,8 @@ pub(super) fn lines(
         rows.extend(bars.map(|bar| ("Progress", bar)));
     }
     let shown = if wide { matters.len() } else { MATTERS };
-    let has_opening = matches!(
-        group
-            .cluster
-            .map(|cluster| window::check(cluster, clock.now)),
-        Some(Err(Closed::Until(_)))
-    );
+    let window = group.cluster.map(|c| window::check(c, clock.now));
+    let has_opening = matches!(window, Some(Err(Closed::Until(_))));
     let roots: Vec<_> = matters.iter().take(shown).filter(|m| m.is_root()).collect();
     let mut told: Vec<String> = Vec::new();
     for matter in matters.iter().take(shown) {
@@ -98,13 +93,10 @@ pub(super) fn lines(
 
 fn versions(group: &Group<'_>) -> String {
     let describe = |component| {
-        let versions: Vec<_> = running_versions(group, component)
-            .keys()
-            .map(ToString::to_string)
-            .collect();
-        match &versions[..] {
-            [] => format!("{component} unknown"),
-            all => format!("{component} {}", all.join(" and ")),
+        let versions = running_versions(group, component).keys().join(" and ");
+        match versions.as_str() {
+            "" => format!("{component} unknown"),
+            all => format!("{component} {all}"),
         }
     };
     Component::ALL.map(describe).join(", ")
@@ -193,13 +185,8 @@ fn next(cluster: &TalosCluster, group: &Group<'_>, changes: &[Change<'_>], clock
         };
         let reboots =
             (plan.reboots() > 0).then(|| format!(", {}", count(plan.reboots(), "reboot")));
-        items.push(format!(
-            "{}{}{time}",
-            targets(cluster, group, &plan)
-                .as_deref()
-                .unwrap_or("upgrade"),
-            reboots.unwrap_or_default()
-        ));
+        let targets = targets(cluster, group, &plan).unwrap_or("upgrade".to_owned());
+        items.push(format!("{targets}{}{time}", reboots.unwrap_or_default()));
     } else if let Some(change) = planned.filter(|_| !is_rolling_back) {
         items.push(format!(
             "the last checks of the upgrade{}",
@@ -228,17 +215,14 @@ fn targets(cluster: &TalosCluster, group: &Group<'_>, plan: &Plan) -> Option<Str
         let running: Vec<Version> = following
             .filter_map(|m| running_version(m, component)?.parse().ok())
             .collect();
-        let hop = plan.hops.iter().rfind(|hop| hop.component == component);
+        let mut hops = plan.hops.iter().filter(|hop| hop.component == component);
+        let hop = hops.clone().next_back();
         let target = cluster
             .target_version(component)
             .and_then(|target| target.parse().ok())
             .filter(|target| running.iter().any(|version| version != target));
         let to = target.as_ref().or(hop.map(|hop| &hop.to))?.to_string();
-        let first = plan
-            .hops
-            .iter()
-            .find(|hop| hop.component == component)
-            .filter(|_| target.is_none());
+        let first = hops.next().filter(|_| target.is_none());
         let from = first
             .map(|hop| &hop.from)
             .or(running.iter().min())
