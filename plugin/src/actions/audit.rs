@@ -12,7 +12,7 @@ use crate::ui::error::Error;
 use crate::ui::io::Io;
 
 /// The result of `approve`, `reject` and similar commands.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AuditRecord {
     /// The user who ran the command, according to the API server.
@@ -24,14 +24,6 @@ pub struct AuditRecord {
     pub time: String,
     pub pull_request: Option<PullRequest>,
     pub notice: Option<String>,
-    #[serde(flatten)]
-    pub gitops: GitOpsReport,
-}
-
-/// The fields that a change involving Git adds to its [`AuditRecord`].
-#[derive(Clone, Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct GitOpsReport {
     /// The result in Git. Absent after a successful dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub git: Option<GitResult>,
@@ -85,7 +77,7 @@ impl From<&git::Error> for GitResult {
 }
 
 /// A reference to an object.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ObjectReference {
     pub kind: String,
     pub namespace: String,
@@ -103,16 +95,14 @@ impl AuditRecord {
                 name: name.to_owned(),
             },
             time: format!("{:.0}", session.clock().now),
-            pull_request: None,
-            notice: None,
-            gitops: GitOpsReport::default(),
+            ..Self::default()
         }
     }
 
     /// Records the pull request. A dry run has no `outcome`.
     pub fn add_outcome(&mut self, outcome: Option<&Outcome>) {
         self.pull_request = outcome.and_then(Outcome::request).cloned();
-        self.gitops.git = outcome.map(Into::into);
+        self.git = outcome.map(Into::into);
     }
 }
 

@@ -106,27 +106,26 @@ pub fn declare(found: &Found, at: Option<&str>, name: Option<&str>) -> Result<De
     for node in &found.nodes {
         let name = name_of(&node.metadata);
         let info = node.status.as_ref().and_then(|s| s.node_info.as_ref());
-        if !info.is_some_and(|info| info.os_image.starts_with("Talos")) {
-            let note = format!("Node {name} was skipped because it does not run Talos.");
+        let mut skip = |cause: &str| {
+            let note = format!("Node {name} was skipped because {cause}");
             declared.notes.push(note);
+        };
+        if !info.is_some_and(|info| info.os_image.starts_with("Talos")) {
+            skip("it does not run Talos.");
             continue;
         }
         let hardware = info.map(|info| info.system_uuid.to_lowercase());
         let statuses = found.clusters.iter().filter_map(|c| c.status.as_ref());
         let mut not_wiped = statuses.flat_map(|status| &status.not_wiped);
         if not_wiped.any(|entry| Some(entry.hardware_uuid.to_lowercase()) == hardware) {
-            let note = format!(
-                "Node {name} was skipped because it was removed earlier without being wiped. For next steps:\n  kubectl ichor why{}",
+            skip(&format!(
+                "it was removed earlier without being wiped. For next steps:\n  kubectl ichor why{}",
                 found.given.named(at)
-            );
-            declared.notes.push(note);
+            ));
             continue;
         }
         let Some(address) = internal_address(node) else {
-            let note = format!(
-                "Node {name} was skipped because it has no InternalIP. Add it with kubectl ichor add."
-            );
-            declared.notes.push(note);
+            skip("it has no InternalIP. Add it with kubectl ichor add.");
             continue;
         };
 

@@ -3,13 +3,10 @@
 use futures::future::join_all;
 use serde_json::Value;
 
-use crate::actions::join;
-use crate::actions::start;
 use crate::actions::start::WithPatch;
-use crate::actions::write::Call;
-use crate::actions::write::Joining;
-use crate::actions::write::flow::GatedWrite;
-use crate::actions::write::flow::Interrupt;
+use crate::actions::write::flow::{GatedWrite, Interrupt};
+use crate::actions::write::{Call, Joining};
+use crate::actions::{join, start};
 use crate::client::resources::{self, name_of};
 use crate::client::session::Session;
 use crate::client::target;
@@ -140,13 +137,12 @@ pub async fn run_until(
             }
             return Ok(exit::INTERRUPTED);
         }
-        if batch.watch && ended.written.is_some() && !dry_run {
+        if ended.written.is_none() || dry_run {
+            continue;
+        }
+        if batch.watch {
             approved.push((name.clone(), fingerprint));
-        } else if let Some(fingerprint) = &fingerprint
-            && ended.written.is_some()
-            && !dry_run
-            && io.is_text()
-        {
+        } else if let Some(fingerprint) = fingerprint.as_deref().filter(|_| io.is_text()) {
             let followed = crate::watch::join::follow(session, name, Some(fingerprint), io).await?;
             code = if code == exit::DONE { followed } else { code };
         }

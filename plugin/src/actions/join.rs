@@ -26,7 +26,6 @@ use crate::watch::wait;
 pub async fn confirmed(
     session: &Session,
     name: &str,
-
     io: &mut Io<'_>,
 ) -> Result<Option<String>, Error> {
     // The write that follows reports any problem with the name.
@@ -48,11 +47,8 @@ pub async fn confirmed(
     let Some(cluster) = configuring_cluster(session, &machine).await else {
         let command = Command::new("talosctl")
             .flag("-n", &machine.spec.address)
-            .words("apply-config --insecure")
-            .flag(
-                "--file",
-                format_args!("{}.yaml", machine.spec.role.as_str()),
-            );
+            .words("apply-config --insecure --file")
+            .arg(format_args!("{}.yaml", machine.spec.role.as_str()));
         io.note(&format!(
             "{name} is in maintenance mode, but Ichor cannot configure the machine because its TalosCluster does not set spec.talos.configSecretRef. After the approval, apply the machine configuration yourself:\n  {command}"
         ));
@@ -103,10 +99,8 @@ async fn warn_of_patches(session: &Session, machine: &TalosMachine, io: &mut Io<
         if let Some(problem) = findings::patch::problem(&parsed.patch)
             && problem.reason != PatchReason::NotActedOn
         {
-            let (name, cause) = (
-                resources::name_of(&parsed.patch.metadata),
-                printable(&problem.message),
-            );
+            let name = resources::name_of(&parsed.patch.metadata);
+            let cause = printable(&problem.message);
             io.note(&format!("Warning: the join waits until TalosConfigPatch {name} is corrected or deleted: {cause}"));
         }
     }
@@ -184,10 +178,8 @@ pub async fn needs_fingerprint(
     if !machine.spec.approved
         || (machine.spec.join.as_deref() == Some("Any") && machine.identity().reset_by.is_none())
         || machine.identity().node_id.is_some()
+        || configuring_cluster(session, &machine).await.is_none()
     {
-        return Ok(false);
-    }
-    if configuring_cluster(session, &machine).await.is_none() {
         return Ok(false);
     }
     let address = printable(&machine.spec.address).into_owned();

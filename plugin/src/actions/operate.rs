@@ -118,16 +118,10 @@ pub async fn run(
     if session.watch {
         return follow(session, &mut operation, advice, io).await;
     }
-    io.out_lines(lines(
-        &mut Display::default(),
-        &operation,
-        &ichor_diagnosis::Group {
-            operations: vec![&operation],
-            ..Default::default()
-        },
-        advice,
-        &session.format(io),
-    ));
+    let (mut group, format) = (ichor_diagnosis::Group::default(), session.format(io));
+    group.operations.push(&operation);
+    let mut display = Display::default();
+    io.out_lines(lines(&mut display, &operation, &group, advice, &format));
     let name = name_of(&operation.metadata);
     match operation.phase() {
         OperationPhase::Failed | OperationPhase::Canceled => return Ok(exit::ERROR),

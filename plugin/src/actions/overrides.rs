@@ -15,48 +15,24 @@ use ichor_gitops::tracking::ARGOCD_NAMESPACE;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
-use self::machines::Fleet;
 use super::write::gitops;
-use crate::client::resources::{name_of, namespace_of};
+use crate::client::resources::{self, name_of, namespace_of};
 use crate::client::session::Session;
 use crate::client::tracking::{self, ARGOCD_VARIABLE};
 use crate::git::{self, Error, Object};
+use crate::plan::write::declared;
 
 /// The state of a pull request that has not been looked up.
 const UNKNOWN: &str = "unknown";
 
-/// Whether an object's owner syncs it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum SyncState {
-    Active,
-    /// The owner or one of its parents is paused.
-    Paused,
-    Manual,
-    /// Nothing manages the object.
-    None,
-    Unknown,
-}
-
-impl SyncState {
-    fn of(owner: &Owner, switches: &[Switch]) -> Self {
-        match owner {
-            Owner::Nobody => Self::None,
-            _ if switches.iter().any(|switch| switch.is_paused) => Self::Paused,
-            _ if owner.object().is_none() => Self::Unknown,
-            _ if switches.iter().all(|switch| switch.is_parent) => Self::Manual,
-            _ => Self::Active,
-        }
-    }
-
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Active => "active",
-            Self::Paused => "paused",
-            Self::Manual => "manual",
-            Self::None => "none",
-            Self::Unknown => UNKNOWN,
-        }
+/// Whether an object's owner syncs it. A paused parent also pauses its children.
+fn sync_state(owner: &Owner, switches: &[Switch]) -> &'static str {
+    match owner {
+        Owner::Nobody => "none",
+        _ if switches.iter().any(|switch| switch.is_paused) => "paused",
+        _ if owner.object().is_none() => UNKNOWN,
+        _ if switches.iter().all(|switch| switch.is_parent) => "manual",
+        _ => "active",
     }
 }
 
@@ -82,7 +58,8 @@ pub struct Row {
     pub state: OverrideState,
     /// How far the machines are, unless the object no longer has the change.
     pub machines: Option<String>,
-    pub sync: SyncState,
+    /// `active`, `paused`, `manual`, `unknown`, or `none` if nothing manages the object.
+    pub sync: String,
     /// Whether the state can still change.
     #[serde(skip)]
     pub is_current: bool,
@@ -135,11 +112,7 @@ impl Row {
 
 /// One row for each record of `cluster`, in the same order. A failed read leaves its columns unknown.
 pub async fn read(session: &Session, cluster: &TalosCluster) -> Vec<Row> {
-    let Some(status) = cluster
-        .status
-        .as_ref()
-        .filter(|status| !status.overrides.is_empty())
-    else {
+    let Some(status) = cluster.status.as_ref().filter(|s| !s.overrides.is_empty()) else {
         return Vec::new();
     };
     let (reader, namespace) = (session.reader(), namespace_of(&cluster.metadata));
@@ -153,7 +126,8 @@ pub async fn read(session: &Session, cluster: &TalosCluster) -> Vec<Row> {
         last.values()
             .map(|record| Live::read(&reader, namespace, record, argocd)),
     );
-    let (results, fleet) = futures::join!(reads, Fleet::read(session, cluster));
+    let fleet = resources::machines(session, Some(namespace), Some(name_of(&cluster.metadata)));
+    let (results, fleet) = futures::join!(reads, fleet);
     let objects: BTreeMap<_, _> = last.into_keys().zip(results).collect();
     let now = session.clock().now;
     let rows = status.overrides.iter().enumerate().map(|(index, record)| {
@@ -161,6 +135,7 @@ pub async fn read(session: &Session, cluster: &TalosCluster) -> Vec<Row> {
         let state = live.map_or(record.state, |live| live.state(status, index, now));
         let mut switches = live.map(|live| switches(&live.owner)).unwrap_or_default();
         tracking::shorten(session, &mut switches);
+        let sync = live.map_or(UNKNOWN, |live| sync_state(&live.owner, &switches));
         let belongs_in_git = record.kind != "TalosOperation"
             && (record.verb != "create" || !record.digests.is_empty());
         // A deleted object or a strictly approved one may have no GitOps owner to report drift.
@@ -181,12 +156,10 @@ pub async fn read(session: &Session, cluster: &TalosCluster) -> Vec<Row> {
             pull_request: None,
             state,
             machines: live
-                .zip(fleet.as_ref())
+                .zip(fleet.as_ref().ok())
                 .filter(|_| matches!(state, OverrideState::Pending | OverrideState::Kept))
-                .and_then(|(live, fleet)| fleet.progress(record, &live.object)),
-            sync: live.map_or(SyncState::Unknown, |live| {
-                SyncState::of(&live.owner, &switches)
-            }),
+                .and_then(|(live, fleet)| machines::progress(cluster, fleet, record, &live.object)),
+            sync: sync.to_owned(),
             is_current: is_followed(record, now),
             switches,
             needs_git: match state {
@@ -208,11 +181,7 @@ pub async fn add_pull_requests(
     cluster: &TalosCluster,
     rows: &mut [Row],
 ) -> Result<(), Error> {
-    let gitops = cluster
-        .spec
-        .gitops
-        .as_ref()
-        .filter(|gitops| !gitops.repository.trim().is_empty());
+    let gitops = declared(cluster.spec.gitops.as_ref());
     let Some(gitops) = gitops.filter(|_| rows.iter().any(|row| row.git == UNKNOWN)) else {
         return Ok(());
     };
@@ -228,11 +197,8 @@ pub async fn add_pull_requests(
         .status
         .as_ref()
         .map_or(&[][..], |status| &status.overrides);
-    for (row, record) in rows
-        .iter_mut()
-        .zip(records)
-        .filter(|(row, _)| row.git == UNKNOWN)
-    {
+    let pairs = rows.iter_mut().zip(records);
+    for (row, record) in pairs.filter(|(row, _)| row.git == UNKNOWN) {
         let object = Object {
             group: names::GROUP.to_owned(),
             kind: record.kind.clone(),

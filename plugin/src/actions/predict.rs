@@ -4,17 +4,16 @@ use std::collections::BTreeSet;
 
 use ichor_api::machine::{ConfigurationEntry, EntryState};
 use ichor_api::{TalosCluster, TalosMachine};
-use ichor_machine_config::data;
 use ichor_machine_config::network::firewall::{Closure, is_part as is_firewall, refusal};
 use ichor_machine_config::network::{Check, Host, identity, mtu};
 use ichor_machine_config::{
-    Class, Context, Edit, Entry, ParsedPatch, Preview, Wanted, admit, defaults, expected_hold,
-    forms, governing, is_of, is_only_image, left_behind, on_record, remembered, risk_of_replacing,
-    wanted,
+    Class, Context, Edit, Entry, ParsedPatch, Preview, Wanted, admit, data, defaults,
+    expected_hold, forms, governing, is_of, is_only_image, left_behind, on_record, remembered,
+    risk_of_replacing, wanted,
 };
 use ichor_rollout::stored::map_of;
 
-use crate::client::resources::name_of;
+use crate::client::resources::{name_of, names_of};
 use crate::plan::firewall;
 use crate::view::config::plan::{Action, Change, Patch, Report};
 
@@ -33,10 +32,8 @@ pub(crate) fn predict(
     };
     let (replaced, kept): (Vec<_>, Vec<_>) = stored.into_iter().partition(is_replaced);
     all.extend(kept);
-    for machine in machines
-        .iter()
-        .filter(|machine| machine.spec.approved && !machine.is_being_deleted())
-    {
+    let is_patched = |m: &&TalosMachine| m.spec.approved && !m.is_being_deleted();
+    for machine in machines.iter().filter(is_patched) {
         add_changes(report, &all, &replaced, machine, machines);
     }
 }
@@ -58,10 +55,7 @@ pub(crate) fn check(
             .err()
             .map(|error| error.to_string()),
     );
-    let reached: Vec<_> = machines
-        .iter()
-        .filter(|machine| proposed.reaches(machine))
-        .collect();
+    let reached = names_of(machines.iter().filter(|machine| proposed.reaches(machine)));
     match &proposed.entries {
         Ok(_) => {}
         Err(_) if !patch.refusals.is_empty() => {}
@@ -69,10 +63,7 @@ pub(crate) fn check(
         Err(error) => patch.refusals.push(error.to_string()),
     }
     for name in spec.target.machines.iter().flatten() {
-        if !reached
-            .iter()
-            .any(|machine| name_of(&machine.metadata) == name)
-        {
+        if !reached.contains(&name.as_str()) {
             patch
                 .warnings
                 .push(format!("the cluster has no TalosMachine {name}"));
@@ -105,12 +96,8 @@ pub(crate) fn add_changes(
     };
     let prediction = forms::predict(&target.wanted, target.version);
     let closures = firewall::closures(machine, &target.wanted, all, machines);
-    for (patch, proposed) in report
-        .patches
-        .iter_mut()
-        .zip(all)
-        .filter(|(patch, _)| patch.refusals.is_empty())
-    {
+    let pairs = report.patches.iter_mut().zip(all);
+    for (patch, proposed) in pairs.filter(|(patch, _)| patch.refusals.is_empty()) {
         let old = replaced
             .iter()
             .find(|old| name_of(&old.patch.metadata) == patch.name && old.reaches(machine));
@@ -371,12 +358,14 @@ fn add_shared(
             .filter(|c| shared.identity.is_set_by(map_of(&c.path)))
             .for_each(hold);
     }
-    // The message for each further machine would differ only in a name.
-    if !patch.warnings.iter().any(|known| known.ends_with(LIMITS)) {
-        patch.warn(format!(
-            "on {}: {shared}. {LIMITS}",
-            name_of(&machine.metadata)
-        ));
+    let name = name_of(&machine.metadata);
+    warn_once(patch, &format!("on {name}: {shared}"), LIMITS);
+}
+
+/// Warns of the first `cause` with these `limits`. Those of further machines differ only in names.
+fn warn_once(patch: &mut Patch, cause: &str, limits: &str) {
+    if !patch.warnings.iter().any(|known| known.ends_with(limits)) {
+        patch.warn(format!("{cause}. {limits}"));
     }
 }
 
@@ -395,14 +384,7 @@ fn add_closures(patch: &mut Patch, changes: &mut [Change], closures: Option<&[Cl
         };
         if let Some(refusal) = refusal(closures) {
             hold(change);
-            // The message for each further machine would differ only in the names of its peers.
-            if !patch
-                .warnings
-                .iter()
-                .any(|known| known.ends_with(firewall::LIMITS))
-            {
-                patch.warn(format!("{refusal}. {}", firewall::LIMITS));
-            }
+            warn_once(patch, &refusal, firewall::LIMITS);
         }
         for closure in closures.iter().filter(|closure| !closure.is_certain()) {
             patch.warn(closure.to_string());
@@ -426,15 +408,10 @@ fn add_conflicts(
             patch.refusals.push(text);
         }
     }
-    let earlier = prediction
-        .if_generated_earlier
-        .iter()
-        .map(|c| (&c.document, &c.other));
-    let now = prediction
-        .if_generated_now
-        .iter()
-        .map(|c| (&c.other, &c.document));
-    for (set, generated) in earlier.chain(now) {
+    let earlier = prediction.if_generated_earlier.iter();
+    let earlier = earlier.map(|c| (&c.document, &c.other));
+    let now = prediction.if_generated_now.iter();
+    for (set, generated) in earlier.chain(now.map(|c| (&c.other, &c.document))) {
         // Talos has accepted this form on the machine before.
         let is_accepted = on_record(machine)
             .iter()

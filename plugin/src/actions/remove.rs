@@ -11,10 +11,9 @@ use ichor_diagnosis::advice::Advice;
 use ichor_rules::{Rule, Verdict};
 use ichor_text::printable;
 
-use crate::actions::audit;
-use crate::actions::gated::{self};
 use crate::actions::update::extend_list;
 use crate::actions::write::Call;
+use crate::actions::{audit, gated};
 use crate::client::consent::Consent;
 use crate::client::objects::Objects;
 use crate::client::resources::{self, name_of};
@@ -149,14 +148,10 @@ impl<'a> Remove<'a> {
         if !claims.is_empty() {
             command = command.arg(format_args!("--accept-data-loss={claims}"));
         }
-        let command = command
-            .words(if self.session.overridden {
-                "--override"
-            } else {
-                ""
-            })
-            .words(flags);
-        format!("{command}{}", self.session.here())
+        if self.session.overridden {
+            command = command.words("--override");
+        }
+        format!("{}{}", command.words(flags), self.session.here())
     }
 
     fn result_line(&self, what: &str) -> String {
@@ -272,13 +267,9 @@ impl<'a> Remove<'a> {
     async fn begin(&mut self, machine: TalosMachine, io: &mut Io<'_>) -> Result<u8, Error> {
         self.plan(&machine, io).await?;
         if self.session.dry_run == DryRun::Client {
-            self.report(
-                &machine,
-                &Action::DeleteMachine.audit(false),
-                "would be removed",
-                io,
-            )
-            .await?;
+            let action = Action::DeleteMachine.audit(false);
+            self.report(&machine, &action, "would be removed", io)
+                .await?;
             return Ok(exit::DONE);
         }
         Box::pin(self.decided(machine, self.gated(), false, io)).await
@@ -315,22 +306,14 @@ impl<'a> Remove<'a> {
         }
         self.plan(&machine, io).await?;
 
-        self.confirm(
-            io,
-            &format!(
-                "The removal of {} will resume, and the machine will be WIPED.",
-                self.name
-            ),
-            &self.name,
-        )?;
-        let machine = self
-            .annotate(machine, &|m| {
-                Ok(consents_for(m)
-                    .into_iter()
-                    .chain(self.data_loss(m))
-                    .collect())
-            })
-            .await?;
+        let name = &self.name;
+        let warning = format!("The removal of {name} will resume, and the machine will be WIPED.");
+        self.confirm(io, &warning, name)?;
+        let wanted = |m: &TalosMachine| {
+            let consents = consents_for(m).into_iter();
+            Ok(consents.chain(self.data_loss(m)).collect())
+        };
+        let machine = self.annotate(machine, &wanted).await?;
         self.report(&machine, RESUME, "removal resumed", io).await?;
         self.follow(&machine, io).await
     }

@@ -86,10 +86,8 @@ pub(crate) fn failing_checks(cluster: &TalosCluster) -> (Vec<String>, Vec<String
     if lines.is_empty() {
         lines.push("The agent reports no failing health check, so none is ignored.".to_owned());
     }
-    (
-        failed.iter().map(|check| check.digest.clone()).collect(),
-        lines,
-    )
+    let digests = failed.iter().map(|check| check.digest.clone());
+    (digests.collect(), lines)
 }
 
 /// The marker of `--start`. It follows the patch's write at once, so that Git cannot delay the fix.
@@ -117,7 +115,6 @@ impl WithPatch {
         session: &Session,
         name: &str,
         all: &[String],
-
         io: &mut Io<'_>,
     ) -> Result<Self, Error> {
         let patch = super::patch::get(session, name).await?;
@@ -125,11 +122,8 @@ impl WithPatch {
         let scope = Scope::read(session, resources::cluster(session, cluster).await?).await?;
         require(session, "talosclusters", cluster).await?;
         scope.check()?;
-        let others: Vec<_> = scope
-            .pending()
-            .into_iter()
-            .filter(|other| all.iter().all(|own| own != other))
-            .collect();
+        let mut others = Vec::from_iter(scope.pending());
+        others.retain(|other| all.iter().all(|name| name != other));
         if !others.is_empty() {
             io.note(&format!(
                 "These patches start too, because a machine receives its patches together: {}",

@@ -1,8 +1,7 @@
 //! Updates an object beside the status updates of the agent.
 
-use std::collections::BTreeSet;
-
 use ichor_k8s::Namespaced;
+use itertools::Itertools as _;
 use serde_json::Value;
 
 use crate::client::resources::{self, name_of};
@@ -41,8 +40,8 @@ pub async fn update<K: Namespaced>(
 pub fn extend_list(list: Option<&str>, added: &[impl AsRef<str>]) -> String {
     let listed = list.unwrap_or_default().split(',').map(str::trim);
     let listed = listed.filter(|item| !item.is_empty());
-    let all: BTreeSet<&str> = listed.chain(added.iter().map(AsRef::as_ref)).collect();
-    Vec::from_iter(all).join(",")
+    let all = listed.chain(added.iter().map(AsRef::as_ref));
+    all.sorted().dedup().join(",")
 }
 
 pub fn replaced(kind: &str, name: &str) -> Error {

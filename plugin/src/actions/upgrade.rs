@@ -1,10 +1,8 @@
 //! Sets the versions, the pins or the installers of a cluster.
 
-use std::collections::BTreeSet;
-
 use ichor_api::pin::Pin;
-use ichor_api::upgrade::Component;
-use ichor_api::upgrade::InstallerChoice;
+use ichor_api::upgrade::{Component, InstallerChoice};
+use itertools::Itertools as _;
 
 use crate::actions::write::flow::{GatedWrite, Run};
 use crate::client::consent::Consent;
@@ -30,20 +28,17 @@ pub async fn submit(
         } else {
             "installers"
         };
+        let lines = preview.lines(false);
         if session.is_dry() {
-            io.out_lines(preview.lines(false));
+            io.out_lines(&lines);
         } else {
-            io.note(&preview.lines(false).join("\n"));
+            io.note(&lines.join("\n"));
         }
         if preview.is_blocked() && !queue {
             io.note(&format!("\nNothing was changed. To set the {what} anyway, so that the upgrade starts once it is possible, add --queue."));
-            let reasons: BTreeSet<_> = preview.plan.blockers.iter().map(|b| b.reason).collect();
-            let blocked = Error::blocked(
-                false,
-                reasons.into_iter().collect(),
-                preview.lines(false).join("\n"),
-            );
-            output::blocked(io, &blocked);
+            let reasons = preview.plan.blockers.iter().map(|b| b.reason);
+            let reasons = reasons.sorted().dedup().collect();
+            output::blocked(io, &Error::blocked(false, reasons, lines.join("\n")));
             return Ok(exit::WAIT);
         }
         let question = format!("\nSet these {what} for {}?", session.locate(name));

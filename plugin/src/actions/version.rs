@@ -9,9 +9,6 @@ use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
 use ichor_api::names::{AGENT_APP, AGENT_NAMESPACE};
 
-/// The plugin's own version.
-pub const CLIENT: &str = env!("CARGO_PKG_VERSION");
-
 /// The output of `-o json` and `-o yaml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -49,7 +46,7 @@ struct Server {
 
 fn client() -> Client {
     Client {
-        version: format!("v{CLIENT}"),
+        version: concat!("v", env!("CARGO_PKG_VERSION")).to_owned(),
         git_commit: option_env!("ICHOR_COMMIT"),
         platform: format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
     }

@@ -24,28 +24,22 @@ pub async fn run(
     all_namespaces: bool,
     io: &mut Io<'_>,
 ) -> Result<u8, Error> {
-    if let Some(Named {
-        name,
-        kind: Some(Kind::Patch),
-    }) = subject
-    {
-        let found = patch::get(session, name).await?;
-        return Box::pin(patch::show(session, &found, View::Why, io)).await;
-    }
     let name = subject.map(|subject| subject.name.as_str());
     // A removed machine may still have leftovers to explain.
     let mut gone = None;
     let kind = subject.and_then(|subject| subject.kind);
     let machine = match name {
+        Some(name) if kind == Some(Kind::Patch) => {
+            let found = patch::get(session, name).await?;
+            return Box::pin(patch::show(session, &found, View::Why, io)).await;
+        }
         Some(name) if kind == Some(Kind::Cluster) => {
             resources::cluster(session, name).await?;
             None
         }
         Some(name) if kind == Some(Kind::Operation) => {
-            gone = Some(Error::not_found(
-                format!("TalosOperation {name}"),
-                &session.namespace,
-            ));
+            let object = format!("TalosOperation {name}");
+            gone = Some(Error::not_found(object, &session.namespace));
             None
         }
         Some(name) => match target::find(session, name).await {
@@ -78,11 +72,7 @@ pub async fn run(
             && named.is_none()
             && clusters.iter().any(|c| name_of(&c.metadata) == *name)
     });
-    let (name, gone) = if only.is_some() {
-        (None, None)
-    } else {
-        (name, gone)
-    };
+    let name = name.filter(|_| only.is_none());
     let format = session.format(io);
     let mut paragraphs = Vec::new();
     let mut report = why::Report::default();
@@ -119,7 +109,9 @@ pub async fn run(
             })),
         );
     }
-    if let Some(missing) = gone.filter(|_| paragraphs.is_empty() && named.is_none()) {
+    if let Some(missing) =
+        gone.filter(|_| paragraphs.is_empty() && named.is_none() && only.is_none())
+    {
         return match patch::get(session, name.unwrap_or_default()).await {
             Ok(found) if kind.is_none() => {
                 Box::pin(patch::show(session, &found, View::Why, io)).await

@@ -50,12 +50,8 @@ pub async fn audit(
         let mut secrets: Vec<Value> = Vec::new();
         for name in &names {
             let path = format!("/api/v1/namespaces/{namespace}/secrets/{name}");
-            secrets.push(
-                session
-                    .get(&path)
-                    .await
-                    .map_err(|error| error.to_string())?,
-            );
+            let secret = session.get(&path).await;
+            secrets.push(secret.map_err(|error| error.to_string())?);
         }
         BaseAudit::of_secret(name, &secrets, patches, machines).map_err(|error| error.to_string())
     };
@@ -73,12 +69,8 @@ pub async fn unusable(
     machines: &[&TalosMachine],
 ) -> Option<String> {
     let name = &cluster.spec.talos.config_secret_ref.as_ref()?.name;
-    let secret: Option<Secret> = session
-        .reader()
-        .get(namespace_of(&cluster.metadata), name)
-        .await
-        .ok()?;
-    let Some(secret) = secret else {
+    let (reader, namespace) = (session.reader(), namespace_of(&cluster.metadata));
+    let Some(secret) = reader.get::<Secret>(namespace, name).await.ok()? else {
         return Some(format!("Secret {name} does not exist"));
     };
     if is_for(&secret, Purpose::Configuration).is_err() {
@@ -101,17 +93,11 @@ let own = documents(file).iter().find_map(|document| pem(document.get("machine")
 /// The CA certificates in the agent's talosconfig, if the caller can read that Secret.
 async fn trusted_authorities(session: &Session, cluster: &TalosCluster) -> Option<String> {
     let name = &cluster.spec.talos.credentials_secret_ref.name;
-    let secret: Secret = session
-        .reader()
-        .get(namespace_of(&cluster.metadata), name)
-        .await
-        .ok()??;
-    let data = secret.data?;
+    let (reader, namespace) = (session.reader(), namespace_of(&cluster.metadata));
+    let data = reader.get::<Secret>(namespace, name).await.ok()??.data?;
     let config = documents(data.get("talosconfig").or(data.get("config"))?).pop()?;
-    pem(config
-        .get("contexts")?
-        .get(config.get("context")?.text()?)?
-        .get("ca")?)
+    let context = config.get("context")?.text()?;
+    pem(config.get("contexts")?.get(context)?.get("ca")?)
 }
 
 fn documents(file: &ByteString) -> Vec<Node> {

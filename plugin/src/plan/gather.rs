@@ -14,17 +14,17 @@ use ichor_fleet::requests;
 use ichor_k8s::conditions::is_cordoned;
 use ichor_k8s::kubevirt;
 use ichor_k8s::reader::{DirectReader, ReadError};
-use ichor_rules::Check;
-use ichor_rules::Rule;
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::count::{Basis, count};
 use ichor_rules::drain::workloads::outline;
 use ichor_rules::drain::{DrainPolicy, Operator, budgets_of, controller, pod_name};
 use ichor_rules::nodes::foreign_worker;
 use ichor_rules::peers::{Concern, is_peer};
+use ichor_rules::{Check, Rule};
 use ichor_storage as local_data;
 use ichor_storage::{PathUse, Seen as Kept};
 use ichor_text::shell::Command;
+use itertools::Itertools as _;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{Api, DeleteParams, EvictParams, ListParams, PostParams};
@@ -85,12 +85,8 @@ pub async fn plan_in(
         lock,
         ..
     } = snapshot;
-    let action = request.map(|o| {
-        o.spec
-            .node
-            .as_ref()
-            .map_or(NodeAction::Reboot, |n| n.action)
-    });
+    let node_action = request.and_then(|o| Some(o.spec.node.as_ref()?.action));
+    let action = request.map(|_| node_action.unwrap_or(NodeAction::Reboot));
     let reboot = action.is_some();
     let cluster_name = &machine.spec.cluster_ref.name;
     let reader = session.reader();
@@ -202,19 +198,16 @@ pub async fn plan_in(
             checks.push(check);
             (lost, volumes) = (claims, kept.volumes());
         }
-        let (check, judged) = if undrained {
+        let check;
+        (check, pods) = if undrained {
             let message = format!(
                 "{name} is the only Node, so it is neither cordoned nor drained: its pods stop until it boots again"
             );
-            (
-                Check::new(Rule::Drain, ichor_rules::Verdict::Proceed, message),
-                Vec::new(),
-            )
+            (Check::proceed(Rule::Drain, None, message), Vec::new())
         } else {
             pods::judge(&seen, &options)
         };
         checks.push(check);
-        pods = judged;
     } else {
         unseen.clear();
     }
@@ -243,10 +236,8 @@ pub async fn plan_in(
         None => ichor_rules::mode::refuses_removal(cluster, machine),
     };
     if let Some(cluster) = cluster.as_ref().filter(is_refused) {
-        let (reason, cause) = (
-            BlockedReason::ObserveMode,
-            ichor_rules::mode::cause(cluster),
-        );
+        let reason = BlockedReason::ObserveMode;
+        let cause = ichor_rules::mode::cause(cluster);
         checks.insert(0, Check::refuse(Rule::ObserveMode, reason, None, cause));
     }
     let accepted = machine.annotation(names::ACCEPT_DATA_LOSS);
@@ -268,28 +259,22 @@ pub async fn plan_in(
         Some(pod) => Some(unblock(session, pod, &format).await),
         None => group.map(|group| next(&plan, machine, group, &format)),
     };
-    let evacuations = if plan.is_blocked_by_data() {
-        &kept.evacuations[..]
-    } else {
-        &[]
-    };
-    plan.next =
-        next.map(|next| next.after_evacuations(evacuations, cluster.as_ref(), &session.given));
+    if !plan.is_blocked_by_data() {
+        kept.evacuations.clear();
+    }
+    plan.next = next
+        .map(|next| next.after_evacuations(&kept.evacuations, cluster.as_ref(), &session.given));
     if let Some(request) = request.filter(|_| is_managed) {
-        Box::pin(storage::add_to(
-            &mut plan, session, snapshot, machine, request,
-        ))
-        .await;
+        let volumes = storage::add_to(&mut plan, session, snapshot, machine, request);
+        Box::pin(volumes).await;
     }
     Ok(plan)
 }
 
 /// Whether the cluster has no Node but `node`. If Nodes cannot be listed, its machines are counted.
 async fn is_only_node(session: &Session, node: Option<&str>, machines: usize) -> bool {
-    let (nodes, two) = (
-        Api::<Node>::all(session.client()),
-        ListParams::default().limit(2),
-    );
+    let nodes = Api::<Node>::all(session.client());
+    let two = ListParams::default().limit(2);
     let request = Request::many("list", "nodes", None);
     match session.bounded(request, nodes.list_metadata(&two)).await {
         Ok(listed) => matches!(&listed.items[..], [only] if only.metadata.name.as_deref() == node),
@@ -395,19 +380,13 @@ async fn cordoned(
     let others = machines.iter().filter(|m| is_peer(m, name));
     let each = others.map(async |machine| {
         let Some(node_name) = node_of(machine) else {
-            return Ok(None);
+            return Ok::<_, ReadError>(None);
         };
-        let node = reader
-            .get_cluster::<Node>(&node_name)
-            .await?
-            .unwrap_or_default();
+        let node = reader.get_cluster::<Node>(&node_name).await?;
+        let node = node.unwrap_or_default();
         Ok(Concern::cordon(name_of(&machine.metadata), &node))
     });
-    join_all(each)
-        .await
-        .into_iter()
-        .filter_map(Result::transpose)
-        .collect()
+    join_all(each).await.into_iter().flatten_ok().collect()
 }
 
 /// Reads the data that is stored only on the Node, and what uses the machine's directories.
@@ -503,16 +482,14 @@ async fn try_budgets(
     let (Some(pods), Some(budgets)) = (&seen.pods, &seen.budgets) else {
         return BTreeMap::new();
     };
-    let tries =
-        pods::worth_trying(pods, budgets, policy)
-            .into_iter()
-            .map(|(budget, pod)| async move {
-                let tried = match releasing_operator(session, pod).await {
-                    Some(operator) => Tried::UntilCordon(operator),
-                    None => try_eviction(session, pod).await?,
-                };
-                Some((budget, tried))
-            });
+    let blocked = pods::worth_trying(pods, budgets, policy);
+    let tries = blocked.into_iter().map(|(budget, pod)| async move {
+        let tried = match releasing_operator(session, pod).await {
+            Some(operator) => Tried::UntilCordon(operator),
+            None => try_eviction(session, pod).await?,
+        };
+        Some((budget, tried))
+    });
     join_all(tries).await.into_iter().flatten().collect()
 }
 

@@ -18,7 +18,6 @@ use ichor_diagnosis::reachability::is_cut_off;
 use ichor_fleet::requests::{allows_downtime, may_repair};
 use ichor_machine_config::boot::is_reverting;
 use ichor_machine_config::disruption::disrupted;
-use ichor_rules::Check;
 use ichor_rules::availability::{Symptoms, has_failed, reported_node_ready};
 use ichor_rules::belonging::{Belonging, belonging};
 use ichor_rules::disruption::{Disruption, Safeguard, reported_duplicate};
@@ -27,7 +26,9 @@ use ichor_rules::membership::is_member;
 use ichor_rules::owners::{member_id_of, owners_on_record};
 use ichor_rules::peers::{Concern, Outage, Peers, is_peer};
 use ichor_rules::verdict::Rule;
-use ichor_rules::{ApprovedControlPlanes, Company, Verdict, count, deletion, evaluate, transition};
+use ichor_rules::{
+    ApprovedControlPlanes, Check, Company, Verdict, count, deletion, evaluate, transition,
+};
 use ichor_storage as local_data;
 use ichor_text as text;
 use ichor_text::lock_holder;
@@ -199,26 +200,15 @@ fn safeguards(
     seen: &Seen<'_>,
 ) -> Vec<Check> {
     let (machine, name) = (facts.machine, name_of(&facts.machine.metadata));
-    let outages = facts
-        .machines
-        .iter()
-        .filter(|m| is_peer(m, name))
-        .filter_map(|peer| {
-            let cause = &peer.unready_control_plane()?.message;
-            Some(Concern::components(
-                name_of(&peer.metadata),
-                Outage::reported(peer)?,
-                cause,
-            ))
-        });
+    let peers = facts.machines.iter().filter(|m| is_peer(m, name));
+    let outages = peers.filter_map(|peer| {
+        let name = name_of(&peer.metadata);
+        let cause = &peer.unready_control_plane()?.message;
+        Some(Concern::components(name, Outage::reported(peer)?, cause))
+    });
+    let cordons = facts.cordons.into_iter().flatten().cloned();
     let peers = Peers {
-        concerns: facts
-            .cordons
-            .into_iter()
-            .flatten()
-            .cloned()
-            .chain(outages)
-            .collect(),
+        concerns: cordons.chain(outages).collect(),
         own: Outage::reported(machine),
         is_own_doubtful: machine.has_unresponsive_api_server(),
         may_repair: facts.request.is_some_and(|o| may_repair(o, machine)),
@@ -261,11 +251,8 @@ fn safeguards(
             (Safeguard::Peers, _)
                 if let Some(peer) = peers.blocking().next().filter(|c| c.outage.is_some()) =>
             {
-                Check::new(
-                    Rule::ControlPlane,
-                    Verdict::Wait,
-                    format!("control plane {}", peer.message),
-                )
+                let message = format!("control plane {}", peer.message);
+                Check::new(Rule::ControlPlane, Verdict::Wait, message)
             }
             (Safeguard::Peers, _) if facts.cordons.is_none() => continue,
             (Safeguard::LastWorker, _) if facts.may_override && !is_waived => Check {
@@ -306,12 +293,7 @@ fn unasked(machine: &TalosMachine, reboot: bool) -> Option<Check> {
         }
         _ => return None,
     };
-    Some(Check::wait(
-        Rule::Removal,
-        reason,
-        None,
-        ready.message.clone(),
-    ))
+    Some(Check::wait(Rule::Removal, reason, None, &ready.message))
 }
 
 /// Whether both the Talos API and the Node are down, so that a removal will treat the machine as dead.
@@ -411,12 +393,10 @@ fn live(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -> LiveE
                     Health::Healthy
                 } else if m.machine.is_none() && m.started && !m.learner {
                     Health::Unknown
+                } else if m.message.is_empty() {
+                    Health::Unhealthy("reported unhealthy by the agent".to_owned())
                 } else {
-                    Health::Unhealthy(if m.message.is_empty() {
-                        "reported unhealthy by the agent".to_owned()
-                    } else {
-                        m.message.clone()
-                    })
+                    Health::Unhealthy(m.message.clone())
                 },
             })
         })
@@ -472,22 +452,16 @@ fn quorum_lost(status: &EtcdStatus, cluster: &TalosCluster, facts: &Facts<'_>) -
 
 fn live_etcd(mut check: Check, seen: &Seen<'_>, facts: &Facts<'_>) -> Check {
     if let Some(why) = &seen.too_old {
-        return Check::new(
-            Rule::LiveEtcd,
-            Verdict::Wait,
-            format!("{why}. The agent checks etcd directly before it removes a machine"),
-        );
+        let message = format!("{why}. The agent checks etcd directly before it removes a machine");
+        return Check::new(Rule::LiveEtcd, Verdict::Wait, message);
     }
     if !facts.counted.target_counts()
         && seen.target.member_id.is_none()
         && matches!(&seen.etcd, LiveEtcd::NoList { .. })
     {
         // etcd was never bootstrapped or the machine never joined, so etcd loses no member.
-        return Check::new(
-            Rule::LiveEtcd,
-            Verdict::Proceed,
-            format!("{} has no etcd member{}", seen.target.machine, seen.age),
-        );
+        let message = format!("{} has no etcd member{}", seen.target.machine, seen.age);
+        return Check::proceed(Rule::LiveEtcd, None, message);
     }
     check.cause.message.push_str(&seen.age);
     check
@@ -524,7 +498,14 @@ impl Lock {
             ),
             Self::Lease(lease) => {
                 let spec = lease.as_ref()?.spec.as_ref()?;
-                let (operation, holder) = spoken(spec.holder_identity.as_deref()?);
+                // The form is `purpose/kind/name/uid@agent`.
+                let identity = spec.holder_identity.as_deref()?;
+                let (operation, holder) = match text::holder::identity(identity) {
+                    Some(([purpose, kind, name, _], agent)) => {
+                        (format!("{purpose} of {kind} {name}"), agent.to_owned())
+                    }
+                    None => (identity.to_owned(), String::new()),
+                };
                 let renewed = spec.renew_time.as_ref().map(|at| Time(at.0));
                 let lasts = spec
                     .lease_duration_seconds
@@ -560,14 +541,6 @@ fn lock(facts: &Facts<'_>, cluster: &TalosCluster) -> Check {
     let held = lock_line(Some(&lock), facts.clock);
     let message = format!("the cluster lock is {held}{source}");
     Check::wait(rule, BlockedReason::ClusterLockHeld, None, message)
-}
-
-/// Formats a holder identity, which has the form `purpose/kind/name/uid@agent`.
-fn spoken(identity: &str) -> (String, String) {
-    let words = text::holder::identity(identity).map(|([purpose, kind, name, _], agent)| {
-        (format!("{purpose} of {kind} {name}"), agent.to_owned())
-    });
-    words.unwrap_or_else(|| (identity.to_owned(), String::new()))
 }
 
 /// Reports the state of a removal that has already started.

@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 
 use ichor_api::common::DrainOptions;
 use ichor_api::reason::Reason;
-use ichor_rules::Check;
-use ichor_rules::Rule;
-use ichor_rules::Verdict;
 use ichor_rules::drain::{
     Disposition, DrainContext, DrainPolicy, Forecast, Operator, blocked_by, budgets_of, classify,
     controller, explain_for, forecast, is_agent_pod, is_ready, pod_name,
 };
+use ichor_rules::{Check, Rule, Verdict};
 use ichor_storage::{User, host_paths, top_directory};
 use ichor_text as text;
+use itertools::Itertools as _;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
@@ -103,23 +102,17 @@ fn judge_pod(pod: &Pod, seen: &Seen, policy: &DrainPolicy) -> PlanPod {
     let budgets = seen.budgets.as_deref().filter(|_| is_protected);
     let budgets = budgets.unwrap_or_default();
     let mut has_note = false;
+    let refuse =
+        |reason: Reason, cause: &str| ("Refuse", Some(reason.to_string()), cause.to_owned());
     let (action, blocked_by_name, detail) = match classify(pod, policy, DrainContext::default()) {
         Disposition::Skip(why) => ("Skip", None, format!("not evicted: {}", why.as_str())),
         Disposition::Gone => ("Skip", None, "already deleted".to_owned()),
         Disposition::Terminating => ("Wait", None, "already terminating".to_owned()),
-        Disposition::Refuse(why) => (
-            "Refuse",
-            Some(Reason::from(why).to_string()),
-            why.explain().to_owned(),
-        ),
+        Disposition::Refuse(why) => refuse(why.into(), why.explain()),
         Disposition::Evict
             if let Some(cause) = seen.immovable.get(&pod_name(pod)).filter(|_| !seen.is_dead) =>
         {
-            (
-                "Refuse",
-                Some(Reason::NotMigratable.to_string()),
-                cause.clone(),
-            )
+            refuse(Reason::NotMigratable, cause)
         }
         Disposition::Evict => {
             let (blocked, detail) = eviction(pod, budgets, &seen.tried);
@@ -176,16 +169,14 @@ fn eviction(
         Forecast::Free => (None, String::new()),
         Forecast::Allowed(budget) => {
             let numbers = blocked_by(budget);
-            (
-                None,
-                format!(
-                    "covered by PodDisruptionBudget {} ({} allowed; {} healthy, {} required)",
-                    numbers.name,
-                    text::count(numbers.allowed, "disruption"),
-                    numbers.current,
-                    numbers.desired
-                ),
-            )
+            let detail = format!(
+                "covered by PodDisruptionBudget {} ({} allowed; {} healthy, {} required)",
+                numbers.name,
+                text::count(numbers.allowed, "disruption"),
+                numbers.current,
+                numbers.desired
+            );
+            (None, detail)
         }
         Forecast::Blocked(budget) => match tried.get(&key(budget)) {
             Some(Tried::Allowed) => (None, String::new()),
@@ -196,11 +187,7 @@ fn eviction(
             ),
         },
         Forecast::SeveralBudgets(covering) => {
-            let names = covering
-                .iter()
-                .map(|b| key(b).1)
-                .collect::<Vec<_>>()
-                .join(", ");
+            let names = covering.iter().map(|b| key(b).1).join(", ");
             let detail = format!(
                 "covered by {} PodDisruptionBudgets ({names}); Kubernetes cannot evict a pod that has more than one",
                 covering.len()

@@ -3,13 +3,12 @@
 use ichor_api::cluster::RemovalOutcome;
 use ichor_api::conditions::{BlockedReason, JOINING, MachineReadyReason, READY};
 use ichor_api::config_record::HeldReason;
-use ichor_api::{TalosCluster, TalosMachine, names};
+use ichor_api::{TalosMachine, names};
 use ichor_diagnosis::advice::Advice;
 use ichor_diagnosis::age::seconds_between;
 use ichor_diagnosis::reachability;
-use ichor_rules::Check;
 use ichor_rules::count::counts_as_approved;
-use ichor_rules::{Rule, Verdict};
+use ichor_rules::{Check, Rule, Verdict};
 use ichor_text::shell::Command;
 use k8s_openapi::jiff::Timestamp;
 use serde::Serialize;
@@ -114,10 +113,8 @@ async fn reinstall(session: &Session, machine: &TalosMachine) -> Result<Forecast
             return Ok((&[], None));
         }
     }
-    Ok((
-        &[Step::Remove, Step::Join],
-        refusal(require_unmanaged(session, machine).await)?,
-    ))
+    let refused = refusal(require_unmanaged(session, machine).await)?;
+    Ok((&[Step::Remove, Step::Join], refused))
 }
 
 async fn exchange(
@@ -262,11 +259,8 @@ pub async fn is_spare(session: &Session, new: &TalosMachine) -> Result<bool, Err
     let cluster = &new.spec.cluster_ref.name;
     let namespace = Some(session.namespace.as_str());
     let clusters = resources::clusters(session, namespace, None).await?;
-    let is_it = |c: &&TalosCluster| name_of(&c.metadata) == cluster;
-    let declared = clusters
-        .iter()
-        .find(is_it)
-        .map(|c| c.spec.control_plane.count);
+    let found = clusters.iter().find(|c| name_of(&c.metadata) == cluster);
+    let declared = found.map(|c| c.spec.control_plane.count);
     let machines = resources::machines(session, namespace, None).await?;
     let stay = machines.iter().filter(|m| {
         m.is_control_plane()

@@ -8,10 +8,9 @@ use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_diagnosis::advice::{AUTOMATIC, Advice};
 use ichor_fleet::Request;
 use ichor_rollout::{Machine, Wait};
-use ichor_rules::Check;
 use ichor_rules::availability::{Health, is_off};
 use ichor_rules::membership::{is_member, workers};
-use ichor_rules::{Rule, Verdict};
+use ichor_rules::{Check, Rule, Verdict};
 use ichor_text::shell::Command;
 use ichor_text::{abridged, count};
 use serde::Serialize;
@@ -20,7 +19,7 @@ use super::gather::{CONCURRENCY, plan_in};
 use super::selection::Selection;
 use super::snapshot::Snapshot;
 use super::{Plan, highest};
-use crate::client::resources::name_of;
+use crate::client::resources::{name_of, names_of};
 use crate::client::session::Session;
 use crate::ui::error::{Error, ichor};
 use crate::ui::format::escaped;
@@ -42,15 +41,6 @@ pub struct RolloutPlan {
     /// What the plan could not check.
     #[serde(skip)]
     pub unseen: BTreeSet<String>,
-}
-
-/// The unavailable workers that the rollout does not reboot.
-fn unavailable_outside<'a>(selected: &[TalosMachine], all: &'a [TalosMachine]) -> Vec<&'a str> {
-    all.iter()
-        .filter(|m| !m.is_control_plane() && Machine::reported(m).health == Health::Unavailable)
-        .filter(|m| selected.iter().all(|s| s.metadata.name != m.metadata.name))
-        .map(|m| name_of(&m.metadata))
-        .collect()
 }
 
 fn powered_off(selected: &[TalosMachine]) -> Vec<String> {
@@ -98,17 +88,16 @@ pub fn notes(
     if !off.is_empty() {
         lines.push(format!("Skipped (PoweredOff): {}.", abridged(&off, 20)));
     }
-    let mut down: Vec<_> = selected
-        .iter()
-        .filter(|m| {
-            is_member(m)
-                && !is_off(m)
-                && m.ready_reason() == Some(MachineReadyReason::NodeUnreachable)
-        })
-        .map(|m| name_of(&m.metadata))
-        .collect();
+    let mut down = names_of(selected.iter().filter(|m| {
+        is_member(m) && !is_off(m) && m.ready_reason() == Some(MachineReadyReason::NodeUnreachable)
+    }));
     if has_workers {
-        down.extend(unavailable_outside(selected, all));
+        // An unavailable worker counts even if the rollout does not reboot it.
+        down.extend(names_of(all.iter().filter(|m| {
+            !m.is_control_plane()
+                && Machine::reported(m).health == Health::Unavailable
+                && selected.iter().all(|s| s.metadata.name != m.metadata.name)
+        })));
     }
     if !down.is_empty() {
         lines.push(format!(
@@ -116,14 +105,8 @@ pub fn notes(
             abridged(&down, 20)
         ));
         let skip = Command::new("kubectl ichor resume").flag("--skip", down.join(","));
-        lines.extend(
-            Advice::run(
-                "To continue anyway, start the rollout with --queue or -w, then run:",
-                skip,
-                here,
-            )
-            .lines(),
-        );
+        let text = "To continue anyway, start the rollout with --queue or -w, then run:";
+        lines.extend(Advice::run(text, skip, here).lines());
     }
     escaped(lines)
 }
@@ -140,7 +123,7 @@ pub async fn plans(
     let reached = machines.iter().filter(is_reached);
     let each = stream::iter(reached.clone()).map(|m| plan_in(session, snapshot, m, Some(request)));
     let mut plans: Vec<_> = each.buffered(CONCURRENCY).try_collect().await?;
-    let names: Vec<_> = reached.map(|m| name_of(&m.metadata)).collect();
+    let names = names_of(reached);
     if request.is_rollout() {
         let fleet = Box::pin(snapshot.fleet(session, Request::Planned(request, &names))).await;
         for (at, plan) in plans.iter_mut().enumerate() {
@@ -230,10 +213,7 @@ impl RolloutPlan {
             },
             _ => Advice::run("To start the rollout:", start.words("-w"), here),
         };
-        let unseen: BTreeSet<_> = machines
-            .iter()
-            .flat_map(|plan| plan.unseen.clone())
-            .collect();
+        let unseen = machines.iter().flat_map(|p| p.unseen.clone()).collect();
 
         let skipped = selected.iter().filter(|m| !is_member(m));
         Ok(Self {

@@ -9,6 +9,7 @@ use ichor_api::{MachineRole, TalosCluster, TalosMachine, TalosOperation, TalosOp
 use ichor_rollout::{Change, Kind};
 use ichor_rules::drain::workloads::{PRIMARIES, outline};
 use ichor_text::shell::Command;
+use itertools::Itertools as _;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
 
@@ -84,17 +85,10 @@ impl Selection<'_> {
         let namespace = &session.namespace;
         match self {
             Self::Names(names) => {
-                let mut found: Vec<TalosMachine> = Vec::new();
-                for machine in join_all(names.iter().map(|name| find(session, name))).await {
-                    let machine = machine?;
-                    if found
-                        .iter()
-                        .all(|m| m.metadata.name != machine.metadata.name)
-                    {
-                        found.push(machine);
-                    }
-                }
-                Ok(found)
+                let found = join_all(names.iter().map(|name| find(session, name))).await;
+                let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
+                let distinct = found.into_iter().unique_by(|m| m.metadata.name.clone());
+                Ok(distinct.collect())
             }
             Self::Matching {
                 role,
@@ -255,17 +249,13 @@ async fn zone_positions(
         .bounded(request, api.list_metadata(&params))
         .await
         .ok()?;
-    let zones: BTreeMap<_, _> = nodes
-        .into_iter()
-        .filter_map(|node| {
-            Some((
-                node.metadata.name?,
-                node.metadata
-                    .labels?
-                    .remove("topology.kubernetes.io/zone")?,
-            ))
-        })
-        .collect();
+    let zones = nodes.into_iter().filter_map(|node| {
+        let mut labels = node.metadata.labels?;
+        node.metadata
+            .name
+            .zip(labels.remove("topology.kubernetes.io/zone"))
+    });
+    let zones: BTreeMap<_, _> = zones.collect();
     let mut first = BTreeMap::new();
     let positions = machines.iter().enumerate().map(|(mut position, machine)| {
         if !machine.is_control_plane() {

@@ -8,9 +8,7 @@ use ichor_diagnosis::advice::Advice;
 use ichor_fleet::Live;
 use ichor_fleet::storage::{for_single, is_awaited_by};
 use ichor_rollout::{Fact, Machine, Wait};
-use ichor_rules::Check;
-use ichor_rules::Rule;
-use ichor_rules::Verdict;
+use ichor_rules::{Check, Rule, Verdict};
 use ichor_storage::{Problem, Recovery};
 use ichor_text::abridged;
 

@@ -28,7 +28,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 
 use crate::client::factory::Factories;
-use crate::client::resources::{self, name_of};
+use crate::client::resources::{self, name_of, names_of};
 use crate::client::session::Session;
 use crate::plan::snapshot::Snapshot;
 use crate::ui::error::{Error, ichor};
@@ -130,14 +130,11 @@ impl Preview {
         let skipped = hold.take_if(|_| partial.is_some());
         let plan = partial.unwrap_or(plan);
         let members: Vec<_> = machines.iter().filter(|m| may_be_member(m)).collect();
-        let (holds, mut notes) = if plan.hops.is_empty() {
-            (Vec::new(), Vec::new())
-        } else {
-            (
-                holds(cluster, hold, &members, &plan, here),
-                notes(cluster, &members, &plan),
-            )
-        };
+        let (mut holds, mut notes) = (Vec::new(), Vec::new());
+        if !plan.hops.is_empty() {
+            holds = self::holds(cluster, hold, &members, &plan, here);
+            notes = self::notes(cluster, &members, &plan);
+        }
         notes.extend(skipped.map(|hold| {
             format!(
                 "These machines are left out, because an upgrade skipped them: {}.",
@@ -269,11 +266,7 @@ fn holds(
     if hold.is_some_and(|hold| hold.continues) {
         holds.push("The upgrades of other machines continue without skipped workers, within the kubelet's version skew".to_owned());
     }
-    let control_planes: Vec<_> = members
-        .iter()
-        .filter(|m| m.is_control_plane())
-        .map(|m| name_of(&m.metadata))
-        .collect();
+    let control_planes = names_of(members.iter().copied().filter(|m| m.is_control_plane()));
     let upgraded = plan.hops.iter().flat_map(|hop| &hop.machines);
     let is_upgraded = |name: &str| upgraded.clone().any(|m| m.name == name);
     holds.extend(downtime_hold(cluster, &control_planes, is_upgraded));
@@ -295,7 +288,7 @@ pub fn downtime_hold(
 fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<String> {
     let rollout = cluster.rollout();
     let unready = members.iter().filter(|m| !m.is(READY) && !is_off(m));
-    let unready: Vec<_> = unready.map(|m| name_of(&m.metadata)).collect();
+    let unready = names_of(unready.copied());
     let waits = format!(
         "The upgrade waits for machines that are not ready: {}.",
         abridged(&unready, SHOWN)
@@ -309,7 +302,7 @@ fn notes(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) -> Vec<
             .is_some_and(|facts| facts.ignores_schematic_kernel_args)
             && cluster.installer_for(m).is_some()
     });
-    let ignoring: Vec<_> = ignoring.map(|m| name_of(&m.metadata)).collect();
+    let ignoring = names_of(ignoring.copied());
     let ignores = format!(
         "Warning: kernel arguments from the schematics in spec.upgrades.installers have no effect on {}. To apply them, set machine.install.grubUseUKICmdline to true first.",
         abridged(&ignoring, SHOWN)
@@ -360,10 +353,9 @@ fn exceptions(cluster: &TalosCluster, members: &[&TalosMachine], plan: &Plan) ->
     let mut keeping = members.to_vec();
     keeping.retain(|m| last.is_some_and(|hop| keeps_kubelet(cluster, m, &hop.to)));
     if !keeping.is_empty() {
-        let names: Vec<_> = keeping.iter().map(|m| name_of(&m.metadata)).collect();
         notes.push(format!(
             "These workers keep an older kubelet, because their Talos supports no newer one: {}.",
-            abridged(&names, SHOWN)
+            abridged(&names_of(keeping), SHOWN)
         ));
     }
     notes
@@ -401,13 +393,8 @@ pub async fn preview(
     let checked = availability::check(&mut preview.plan, cluster, &machines, factories, &here);
     let unchecked = Box::pin(checked).await;
     preview.notes.extend(unchecked);
-    let differences = Box::pin(differences::check(
-        &mut preview.plan,
-        cluster,
-        &machines,
-        factories,
-    ))
-    .await;
+    let checked = differences::check(&mut preview.plan, cluster, &machines, factories);
+    let differences = Box::pin(checked).await;
     preview.notes.extend(differences);
     if preview.plan.hops.is_empty() {
         Box::pin(clients::describe(session, &mut preview, cluster, &machines)).await;
@@ -426,14 +413,8 @@ pub async fn preview(
         };
         preview.add_foreign_nodes(nodes.as_deref(), &machines);
     }
-    Box::pin(obstacles::check(
-        session,
-        &mut preview,
-        cluster,
-        snapshot,
-        past,
-    ))
-    .await;
+    let checked = obstacles::check(session, &mut preview, cluster, snapshot, past);
+    Box::pin(checked).await;
     Ok(preview)
 }
 

@@ -216,22 +216,17 @@ pub enum WritePlan {
 
 /// Plans the write that `snapshot` describes.
 pub fn plan_write(snapshot: &Snapshot<'_>) -> WritePlan {
+    let refused = |reason, why: String| WritePlan::Refused {
+        reason,
+        message: message::closed(snapshot, &why),
+    };
+    let is_gated = !snapshot.override_asked;
     let possible = match gate(snapshot) {
         Gate::Open => return WritePlan::Direct,
-        Gate::Closed { reason, why } if !snapshot.override_asked => {
-            return WritePlan::Refused {
-                reason,
-                message: message::closed(snapshot, &why),
-            };
-        }
-        Gate::Review(pull_request) if !snapshot.override_asked => {
-            return WritePlan::PullRequest(pull_request);
-        }
-        Gate::CannotTell(why) if !snapshot.override_asked => {
-            return WritePlan::Refused {
-                reason: Reason::CannotTell,
-                message: message::cannot_tell(snapshot, why),
-            };
+        Gate::Closed { reason, why } if is_gated => return refused(reason, why),
+        Gate::Review(pull_request) if is_gated => return WritePlan::PullRequest(pull_request),
+        Gate::CannotTell(why) if is_gated => {
+            return refused(Reason::CannotTell, message::cannot_tell(snapshot, why));
         }
         Gate::Review(pull_request) => AfterWrite::Propose(PullRequest {
             // The override annotates and deletes the live object, so Git only needs the removal.
@@ -261,28 +256,22 @@ enum Gate<'a> {
     },
 }
 
-fn gate<'a>(snapshot: &Snapshot<'a>) -> Gate<'a> {
-    match snapshot.tracking {
-        TrackingDecision::CannotTell(why) => Gate::CannotTell(why),
-        TrackingDecision::Known(by) if by.is_managed() => tracked(snapshot, by),
-        TrackingDecision::Known(_) => untracked(snapshot),
-    }
-}
-
 /// Unmanaged objects are written directly, except for approvals under `approval: strict`.
-fn untracked<'a>(snapshot: &Snapshot<'a>) -> Gate<'a> {
-    if snapshot.action != Action::Approve {
-        return Gate::Open;
-    }
-    let gitops = match snapshot.policy {
+fn gate<'a>(snapshot: &Snapshot<'a>) -> Gate<'a> {
+    let tracking = match snapshot.tracking {
+        TrackingDecision::CannotTell(why) => return Gate::CannotTell(why),
+        TrackingDecision::Known(by) if by.is_managed() => Some(by),
+        TrackingDecision::Known(_) if snapshot.action == Action::Approve => None,
+        TrackingDecision::Known(_) => return Gate::Open,
+    };
+    let (is_strict, gitops) = match snapshot.policy {
         Policy::CannotTell(why) => return Gate::CannotTell(why),
-        Policy::Known {
-            approval: Approval::Strict,
-            gitops,
-        } => gitops,
-        Policy::Known { .. } | Policy::NoCluster => return Gate::Open,
+        Policy::Known { approval, gitops } => (approval == Approval::Strict, gitops),
+        Policy::NoCluster => (false, None),
     };
     match declared(gitops) {
+        _ if let Some(tracking) = tracking => tracked(snapshot, tracking, gitops),
+        _ if !is_strict => Gate::Open,
         None => Gate::Closed {
             reason: Reason::StrictWithoutRepository,
             why: message::strict_without_repository(snapshot),
@@ -295,13 +284,12 @@ fn untracked<'a>(snapshot: &Snapshot<'a>) -> Gate<'a> {
     }
 }
 
-fn tracked<'a>(snapshot: &Snapshot<'a>, tracking: &Tracking) -> Gate<'a> {
+fn tracked(
+    snapshot: &Snapshot<'_>,
+    tracking: &Tracking,
+    gitops: Option<&GitOpsSpec>,
+) -> Gate<'static> {
     let closed = |reason, why| Gate::Closed { reason, why };
-    let gitops = match snapshot.policy {
-        Policy::CannotTell(why) => return Gate::CannotTell(why),
-        Policy::Known { gitops, .. } => gitops,
-        Policy::NoCluster => None,
-    };
     let repository = gitops.map(|gitops| gitops.repository.as_str());
     let source = match snapshot.origin.map(|all| source::for_plan(all, repository)) {
         // Report an unsuitable source first, because declaring a repository would not fix it.
@@ -312,10 +300,8 @@ fn tracked<'a>(snapshot: &Snapshot<'a>, tracking: &Tracking) -> Gate<'a> {
         source => source.and_then(Result::ok),
     };
     let Some(gitops) = declared(gitops) else {
-        return closed(
-            Reason::NoRepository,
-            message::no_repository(snapshot, tracking),
-        );
+        let why = message::no_repository(snapshot, tracking);
+        return closed(Reason::NoRepository, why);
     };
     let edit = edit(snapshot);
     let why = message::tracked(snapshot, tracking, edit);
@@ -339,7 +325,7 @@ fn tracked<'a>(snapshot: &Snapshot<'a>, tracking: &Tracking) -> Gate<'a> {
 }
 
 /// Returns `gitops` if it declares a non-empty repository.
-fn declared(gitops: Option<&GitOpsSpec>) -> Option<&GitOpsSpec> {
+pub(crate) fn declared(gitops: Option<&GitOpsSpec>) -> Option<&GitOpsSpec> {
     gitops.filter(|gitops| !gitops.repository.trim().is_empty())
 }
 
@@ -357,21 +343,10 @@ fn from_declared(gitops: &GitOpsSpec, edit: Edit, why: String) -> PullRequest {
 /// Selects the edit for Git. Deleting a protected object takes two merges: the annotation must be
 /// live first, and syncing a manifest without it would remove it again.
 fn edit(snapshot: &Snapshot<'_>) -> Edit {
+    let AllowDelete { live, in_git } = snapshot.allow_delete;
     match snapshot.action {
-        Action::Approve
-        | Action::Reject
-        | Action::UpdatePatch
-        | Action::Upgrade
-        | Action::Pause
-        | Action::Resume
-        | Action::Extensions => Edit::SetFields,
-        Action::DeletePatch => Edit::RemoveDocument,
-        Action::DeleteMachine => match snapshot.allow_delete {
-            AllowDelete {
-                live: true,
-                in_git: None | Some(true),
-            } => Edit::RemoveDocument,
-            _ => Edit::AddAllowDelete,
-        },
+        Action::DeleteMachine if !live || in_git == Some(false) => Edit::AddAllowDelete,
+        Action::DeleteMachine | Action::DeletePatch => Edit::RemoveDocument,
+        _ => Edit::SetFields,
     }
 }

@@ -9,11 +9,12 @@ use ichor_diagnosis::age::Clock;
 use ichor_diagnosis::change::title;
 use ichor_text::abridged;
 use ichor_upgrade::undo::{Return, SpecEdit, Stay, StayCause, Undo, component};
+use itertools::Itertools as _;
 use serde::Serialize;
 
 use super::config::plan;
 use crate::client::resources::name_of;
-use crate::git::{Change, Commit};
+use crate::git::Commit;
 use crate::ui::format::escaped;
 
 /// The fields that `undo -o json` adds to the record of a change.
@@ -37,28 +38,6 @@ pub struct Report {
     pub commit: Option<Commit>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub patch: Option<plan::Patch>,
-}
-
-impl Report {
-    pub fn of_upgrade(
-        change: Option<&ChangeRecord>,
-        undo: Undo,
-        fields: &[Change],
-        following: Vec<String>,
-        canceled: Vec<String>,
-    ) -> Self {
-        let below_spec = |field: &Change| (field.path[1..].join("."), field.value.clone());
-        Self {
-            change: change.filter(|own| !own.name.is_empty()).cloned(),
-            talos: undo.talos,
-            kubernetes: undo.kubernetes,
-            staying: undo.staying,
-            canceled,
-            spec: fields.iter().map(below_spec).collect(),
-            following,
-            ..Self::default()
-        }
-    }
 }
 
 /// Names a change with its age, as in "Change: Talos v1.14.1 to v1.14.2 (talos-v1.14.2-624d88), started 2h ago".
@@ -93,12 +72,9 @@ impl Preview<'_> {
         }
         lines.extend(undo.talos.iter().flat_map(|talos| self.images(talos)));
         lines.extend(undo.kubernetes.iter().map(|own| {
-            let names: Vec<_> = own.machines.iter().map(|m| m.name.as_str()).collect();
-            format!(
-                "{} will return to Kubernetes {}, without a reboot.",
-                names.join(", "),
-                own.version
-            )
+            let names = own.machines.iter().map(|m| &m.name).join(", ");
+            let version = &own.version;
+            format!("{names} will return to Kubernetes {version}, without a reboot.")
         }));
         lines.extend(undo.staying.iter().map(stay));
         lines.extend(
@@ -110,15 +86,10 @@ impl Preview<'_> {
             format!("spec.{}.version will be set back to {version}.", own.key())
         }));
         lines.extend(spec.installers.iter().flat_map(|all| installers(all)));
-        lines.extend(spec.pins.iter().map(|all| {
-            let all = all
-                .iter()
-                .map(ToString::to_string)
-                .reduce(|a, b| format!("{a}; {b}"));
-            format!(
-                "spec.talos.pins will be set back to: {}.",
-                all.as_deref().unwrap_or("none")
-            )
+        lines.extend(spec.pins.iter().map(|pins| {
+            let pins = pins.iter().join("; ");
+            let pins = if pins.is_empty() { "none" } else { &pins };
+            format!("spec.talos.pins will be set back to: {pins}.")
         }));
         if !spec.following.is_empty() {
             lines.push(format!(
@@ -138,10 +109,8 @@ impl Preview<'_> {
     fn images(&self, talos: &Return) -> Vec<String> {
         let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
         for machine in &talos.machines {
-            groups
-                .entry(machine.image.as_deref().unwrap_or_default())
-                .or_default()
-                .push(&machine.name);
+            let image = machine.image.as_deref().unwrap_or_default();
+            groups.entry(image).or_default().push(&machine.name);
         }
         let mut lines = Vec::new();
         for (image, names) in groups {
@@ -181,8 +150,7 @@ impl Preview<'_> {
                 && !is_undone
                 && (!own.machines.is_empty() || own.result == Some(ChangeResult::Complete))
         };
-        let mut titles: Vec<_> = since.filter(stays).map(title).collect();
-        titles.dedup();
+        let titles = since.filter(stays).map(title).dedup().collect_vec();
         (!titles.is_empty() && !change.name.is_empty())
             .then(|| format!("These later changes stay: {}.", abridged(&titles, 5)))
     }
@@ -196,14 +164,11 @@ fn stay(stay: &Stay) -> String {
         StayCause::NoPreviousImage => "its earlier image is no longer recorded",
         StayCause::JoinedLater => "it joined with that image, and has no earlier one",
     };
-    format!(
-        "{} keeps its {} as it is, because {cause}.",
-        stay.name,
-        match stay.component {
-            Component::Talos => "Talos image",
-            Component::Kubernetes => "Kubernetes version",
-        }
-    )
+    let kept = match stay.component {
+        Component::Talos => "Talos image",
+        Component::Kubernetes => "Kubernetes version",
+    };
+    format!("{} keeps its {kept} as it is, because {cause}.", stay.name)
 }
 
 fn installers(all: &[InstallerChoice]) -> Vec<String> {
@@ -213,8 +178,6 @@ fn installers(all: &[InstallerChoice]) -> Vec<String> {
     let entries = all
         .iter()
         .map(|own| format!("  {}: {}", serde_json::json!(own.target), own.repository));
-    ["spec.upgrades.installers will be set back to:".to_owned()]
-        .into_iter()
-        .chain(entries)
-        .collect()
+    let title = "spec.upgrades.installers will be set back to:".to_owned();
+    std::iter::once(title).chain(entries).collect()
 }

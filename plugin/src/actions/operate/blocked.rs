@@ -8,9 +8,8 @@ use ichor_api::TalosOperation;
 use ichor_api::conditions::BlockedReason;
 use ichor_api::operation::{NodeAction, OperationPhase};
 use ichor_api::reason::Reason;
-use ichor_rules::Check;
-use ichor_rules::Rule;
-use ichor_rules::Verdict;
+use ichor_rules::membership::is_member;
+use ichor_rules::{Check, Rule, Verdict};
 use ichor_text::printable;
 use ichor_text::shell::Command;
 
@@ -43,14 +42,8 @@ impl Operate<'_> {
     /// Fails if the plan of the first machine does not allow the operation to start. With
     /// `--watch`, a blocked operation stays queued.
     pub(super) async fn check_plan(&self) -> Result<(), Error> {
-        let member = self
-            .machines
-            .iter()
-            .find(|m| ichor_rules::membership::is_member(m));
-        let Some(machine) = member
-            .or(self.machines.first())
-            .filter(|_| !self.session.watch)
-        else {
+        let member = self.machines.iter().find(|m| is_member(m));
+        let (Some(machine), false) = (member.or(self.machines.first()), self.session.watch) else {
             return Ok(());
         };
         let plan = match gather::plan_for(self.session, machine, Some(&self.request)).await {
@@ -121,13 +114,9 @@ impl Operate<'_> {
         };
         let plans = Box::pin(plans).await;
         let mut lines = render::warnings(&verb(self.action), plans.as_deref());
-        lines.extend(
-            plans
-                .iter()
-                .flatten()
-                .find_map(|plan| self.override_advice(plan)),
-        );
-        let mut pods = plans.iter().flatten().flat_map(|plan| &plan.pods);
+        let plans = plans.unwrap_or_default();
+        lines.extend(plans.iter().find_map(|plan| self.override_advice(plan)));
+        let mut pods = plans.iter().flat_map(|plan| &plan.pods);
         if pods.any(|pod| pod.blocked_by.is_some()) {
             lines.push(
                 "While a drain is blocked, its Node stays cordoned and other work on the cluster is delayed."
@@ -148,7 +137,10 @@ impl Operate<'_> {
             if !cannot_start(&operation) {
                 return Ok(operation);
             }
-            let Err(error) = self.delete(&operation).await else {
+            // Delete exactly this version, so that an operation that has since started is left alone.
+            let (meta, api) = (&operation.metadata, self.session.api::<TalosOperation>());
+            let (uid, version) = (meta.uid.clone(), meta.resource_version.clone());
+            let Err(error) = self.session.delete(&api, &name, uid, version).await else {
                 break;
             };
             let retry = attempt < ATTEMPTS && (error.is_conflict() || error.is_unknown_outcome());
@@ -169,18 +161,8 @@ impl Operate<'_> {
             lines.extend(self.quorum_advice().await.map(str::to_owned));
         }
         lines.push(self.queue_advice());
-        Err(Error::blocked(
-            false,
-            Vec::from_iter(reason(&operation)),
-            lines.join("\n"),
-        ))
-    }
-
-    /// Deletes exactly this version, so that an operation that has since started is left alone.
-    async fn delete(&self, operation: &TalosOperation) -> Result<(), Error> {
-        let (meta, api) = (&operation.metadata, self.session.api::<TalosOperation>());
-        let (uid, version) = (meta.uid.clone(), meta.resource_version.clone());
-        self.session.delete(&api, name_of(meta), uid, version).await
+        let reasons = Vec::from_iter(reason(&operation));
+        Err(Error::blocked(false, reasons, lines.join("\n")))
     }
 
     /// This command for one machine.

@@ -23,11 +23,8 @@ impl Operate<'_> {
             }
             return Ok(());
         }
-        io.note(
-            &[self.preview().await, self.warnings().await]
-                .concat()
-                .join("\n"),
-        );
+        let lines = [self.preview().await, self.warnings().await].concat();
+        io.note(&lines.join("\n"));
         let action = match self.action {
             NodeAction::Shutdown => "Shut down",
             _ if is_power_cycle(&self.request.spec) => "Power-cycle",

@@ -5,10 +5,8 @@ use ichor_api::TalosMachine;
 
 use super::{Afterward, Remove};
 use crate::actions::update::replaced;
-use crate::actions::write::Call;
-use crate::actions::write::failure;
-use crate::actions::write::flow::GatedWrite;
-use crate::actions::write::flow::{Failed, Finished, Run, Written};
+use crate::actions::write::flow::{Failed, Finished, GatedWrite, Run, Written};
+use crate::actions::write::{Call, failure};
 use crate::plan::judge::is_unadopted;
 use crate::plan::write::{Action, Edit, WritePlan};
 use crate::ui::error::{Error, exit};
@@ -79,11 +77,9 @@ impl Remove<'_> {
             WritePlan::Override { then } => {
                 run.check_permissions().await?;
                 if run.warn_of_imminent_revert(io) || !confirmed {
-                    self.confirm(
-                        io,
-                        &format!("{what} {fate} immediately, without waiting for a review in Git."),
-                        &self.name,
-                    )?;
+                    let warning =
+                        format!("{what} {fate} immediately, without waiting for a review in Git.");
+                    self.confirm(io, &warning, &self.name)?;
                 }
                 let deleting = async {
                     match self.mark_and_delete(machine.clone(), io).await {
@@ -133,16 +129,13 @@ impl Remove<'_> {
         if gated.offer_override(&ended, io).await {
             return Box::pin(self.decided(machine, gated, confirmed, io)).await;
         }
-        let begun = matches!(&ended, Ok(finished) if finished.written == Written::Override);
-        if begun {
-            let followed = self.follow(&machine, io).await?;
-            return Ok(if followed == exit::DONE {
-                code
-            } else {
-                followed
-            });
+        if !matches!(&ended, Ok(finished) if finished.written == Written::Override) {
+            return Ok(code);
         }
-        Ok(code)
+        match self.follow(&machine, io).await? {
+            exit::DONE => Ok(code),
+            followed => Ok(followed),
+        }
     }
 
     /// Opens the pull request for a removal that is already in progress. This is needed if the pull

@@ -16,9 +16,8 @@ use super::{Done, Options, Scene};
 use crate::actions::patch;
 use crate::actions::predict::{check, predict};
 use crate::actions::start::WithPatch;
-use crate::actions::write::Call;
-use crate::actions::write::diff;
 use crate::actions::write::flow::GatedWrite;
+use crate::actions::write::{Call, diff};
 use crate::client::resources::name_of;
 use crate::client::session::{DryRun, Session};
 use crate::git::{Past, Work};
@@ -28,8 +27,7 @@ use crate::ui::format::escaped;
 use crate::ui::io::Io;
 use crate::view::config::plan;
 use crate::view::undo::{Report, headline};
-use crate::watch::wait;
-use crate::watch::work;
+use crate::watch::{wait, work};
 use std::collections::BTreeSet;
 
 const UNTIL_THE_MERGE: &str = "The machines return after the merge. Until then the change can reach further machines, unless you add --override.";
@@ -208,10 +206,8 @@ impl Run<'_> {
                 "its last change in the cluster does not come from commit {}. An override, a variable or a Secret outside Git may have made it",
                 past.commit
             );
-            return Err(self.refused(cause).hint(
-                "To find the manifest:",
-                ichor("where", format!("tcp/{}", self.name)),
-            ));
+            let find = ichor("where", format!("tcp/{}", self.name));
+            return Err(self.refused(cause).hint("To find the manifest:", find));
         }
         let without_text = |manifest| {
             spec(manifest).map(|own| TalosConfigPatchSpec {
@@ -227,10 +223,8 @@ impl Run<'_> {
             && (is_opaque(past) || !is_text)
         {
             let cause = "--override restores only spec.patch, from a manifest without variables, encryption or a Secret";
-            return Err(self.refused(cause).hint(
-                "To open the pull request:",
-                ichor("undo", format!("tcp/{}", self.name)),
-            ));
+            let undo = Chosen::Patch(self.name).command(self.scene);
+            return Err(self.refused(cause).hint("To open the pull request:", undo));
         }
         Ok(())
     }
@@ -301,15 +295,12 @@ impl Run<'_> {
                 Some(deleted)
             }
         };
-        io.out_lines([
-            match (before, past.is_some_and(|own| own.after.is_none())) {
-                (None, _) => format!("TalosConfigPatch {name} is new, and will be deleted."),
-                (_, true) => format!("TalosConfigPatch {name} will be restored."),
-                (_, false) => {
-                    format!("TalosConfigPatch {name} will return to its state before that commit.")
-                }
-            },
-        ]);
+        let fate = match (before, past.is_some_and(|past| past.after.is_none())) {
+            (None, _) => "is new, and will be deleted",
+            (_, true) => "will be restored",
+            (_, false) => "will return to its state before that commit",
+        };
+        io.out_lines([format!("TalosConfigPatch {name} {fate}.")]);
         io.out_lines(past.map(restored_lines).unwrap_or_default());
         let is_hidden = before.is_some() && past.is_some_and(is_opaque);
         if let Some(proposed) = proposed.filter(|own| !is_hidden || own.entries.is_ok()) {
@@ -416,13 +407,8 @@ impl Run<'_> {
                 "for a patch, --ignore-checks requires --override",
             ));
         }
-        let mut start = WithPatch::prepare(
-            &self.session.with_consent(),
-            self.name,
-            &[self.name.to_owned()],
-            io,
-        )
-        .await?;
+        let (session, all) = (self.session.with_consent(), [self.name.to_owned()]);
+        let mut start = WithPatch::prepare(&session, self.name, &all, io).await?;
         if ignore_checks {
             io.out_lines(start.ignore_checks());
         }
@@ -431,10 +417,7 @@ impl Run<'_> {
 
     async fn follow(&self, past: Option<&Past>, io: &mut Io<'_>) -> Result<u8, Error> {
         let before = past.and_then(|past| past.before.as_ref());
-        let live = self
-            .live
-            .map(|own| serde_json::json!(own))
-            .unwrap_or_default();
+        let live = serde_json::json!(self.live);
         let is_restored = |object: &Value| match before {
             None => object.is_null(),
             Some(_) if past.is_some_and(is_opaque) => {
@@ -443,15 +426,9 @@ impl Run<'_> {
             }
             Some(before) => spec_of(Some(object)) == spec_of(Some(before)),
         };
-        wait::for_sync(
-            self.session,
-            Action::UpdatePatch,
-            self.name,
-            is_restored,
-            io,
-        )
-        .await?;
-        work::patches(self.session, self.scene.name(), [self.name], io).await
+        let (session, name) = (self.session, self.name);
+        wait::for_sync(session, Action::UpdatePatch, name, is_restored, io).await?;
+        work::patches(session, self.scene.name(), [name], io).await
     }
 
     /// Whether `undo --override` has created the patch, and no sync has changed it since.

@@ -19,11 +19,9 @@ use super::select::{Chosen, previous};
 use super::{Done, Options, Scene};
 use crate::actions::rollback::{self, Ignored};
 use crate::actions::submit;
-use crate::actions::upgrade::installers;
-use crate::actions::upgrade::{change, pins};
-use crate::actions::write::Call;
-use crate::actions::write::Targets;
+use crate::actions::upgrade::{change, installers, pins};
 use crate::actions::write::flow::GatedWrite;
+use crate::actions::write::{Call, Targets};
 use crate::client::access;
 use crate::client::resources::{self, is_active_rollout, name_of};
 use crate::client::session::{DryRun, Session};
@@ -68,14 +66,11 @@ pub async fn run(
         (None, None) => None,
     };
     let (confirmed, fields, base) = (session.with_consent(), &changes[..], base.as_ref());
+    let call = Call::Upgrade(Targets { fields, base });
     let write = GatedWrite {
         summary: &summary,
         is_undo: true,
-        ..GatedWrite::new(
-            &confirmed,
-            Call::Upgrade(Targets { fields, base }),
-            scene.name(),
-        )
+        ..GatedWrite::new(&confirmed, call, scene.name())
     };
     let is_idle = requests.is_empty() && changes.is_empty();
     let preview = Preview {
@@ -114,11 +109,11 @@ pub async fn run(
             .map_err(|error| run.pause_first(error))?;
         let ignored =
             rollback::ignored_checks(session, &scene.cluster, options.ignore_checks, io).await?;
-        if let Some((request, machines)) = requests.first_rollback() {
+        if let Some(first) = requests.new_ones().find(|request| request.is_rollback()) {
             Box::pin(rollback::warn_of_waits(
                 session,
-                request.clone(),
-                (&scene.cluster, machines),
+                first.operation.clone(),
+                (&scene.cluster, &first.machines),
                 (&ignored, &requests.canceled),
                 io,
             ))
@@ -140,7 +135,17 @@ pub async fn run(
         }
         Box::pin(run.report(requests, &mut done, io)).await?;
     }
-    done.report = Report::of_upgrade(change, undo, &changes, spec.following, canceled);
+    let below_spec = |field: &Change| (field.path[1..].join("."), field.value.clone());
+    done.report = Report {
+        change: change.filter(|change| !change.name.is_empty()).cloned(),
+        talos: undo.talos,
+        kubernetes: undo.kubernetes,
+        staying: undo.staying,
+        canceled,
+        spec: changes.iter().map(below_spec).collect(),
+        following: spec.following,
+        ..Report::default()
+    };
     Ok(done)
 }
 
@@ -298,15 +303,9 @@ impl Run<'_> {
         for upgrade in &late.canceled {
             resources::delete(session, upgrade).await?;
         }
-        for own in &requests.returns {
-            Box::pin(rollback::ignore(
-                session,
-                &scene.cluster,
-                &own.operation,
-                ignored,
-                io,
-            ))
-            .await?;
+        for Request { operation, .. } in &requests.returns {
+            let stored = rollback::ignore(session, &scene.cluster, operation, ignored, io);
+            Box::pin(stored).await?;
         }
         Ok(())
     }
@@ -326,10 +325,8 @@ impl Run<'_> {
                 let mut history = cluster.upgrade_history().iter();
                 history.any(|record| Some(&record.uid) == request.operation.metadata.uid.as_ref())
             };
-            Ok(
-                (cluster.status.is_none() || requests.returns.iter().all(is_recorded))
-                    .then_some(()),
-            )
+            let is_held = cluster.status.is_none() || requests.returns.iter().all(is_recorded);
+            Ok(is_held.then_some(()))
         };
         wait::until(Duration::from_millis(250), REACTION, has_stopped)
             .await

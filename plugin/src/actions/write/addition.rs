@@ -168,7 +168,7 @@ impl<'a, T: NewObject> Addition<'a, T> {
             };
             let mut record = audit::record(self.session, action, T::KIND, name).await;
             record.add_outcome(added.outcome.as_ref());
-            (record.notice, record.gitops.git) = (Some(line), added.git);
+            (record.notice, record.git) = (Some(line), added.git);
             record
         }
     }

@@ -21,29 +21,14 @@ const KIND: &str = "TalosConfigPatch";
 const NOBODYS: [&str; 1] = ["kubectl.kubernetes.io/last-applied-configuration"];
 
 /// Why the provided content is invalid.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Wrong {
-    #[error("the content is not valid UTF-8 or UTF-16")]
-    NotText,
-    #[error("the patch has {has} characters, which exceeds the limit of {PATCH_LIMIT}")]
-    TooLong { has: usize },
-    /// The content is a bare patch, and is invalid.
-    #[error(transparent)]
-    Patch(#[from] PatchError),
-    /// The content is a manifest whose `spec.patch` is invalid.
-    #[error("spec.patch: {0}")]
-    InObject(PatchError),
-    /// The content describes a different object, or is not a valid object.
-    #[error("{0}")]
-    Object(String),
-    #[error(
-        "update-patch can change only spec.patch, but the manifest also changes {}. Edit other fields in Git, or with kubectl edit tcp if the object is not deployed from Git", .fields.join(", ")
-    )]
-    OtherFields { fields: Vec<String> },
-    #[error(
-        "the manifest is based on generation {theirs}, but the object in the cluster is now at generation {now}. Get the current version and make your change again"
-    )]
-    Stale { theirs: i64, now: i64 },
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Wrong(String);
+
+impl From<PatchError> for Wrong {
+    fn from(error: PatchError) -> Self {
+        Self(error.to_string())
+    }
 }
 
 /// The new content of a TalosConfigPatch.
@@ -61,7 +46,8 @@ impl Content {
     /// Parses and validates the provided content.
     /// Fails if the content is invalid. Messages never quote values, because a patch may hold secrets.
     pub fn read(bytes: &[u8], consent: &Consent) -> Result<Self, Wrong> {
-        let text = ichor_text::decode(bytes).ok_or(Wrong::NotText)?;
+        let text = ichor_text::decode(bytes)
+            .ok_or_else(|| Wrong("the content is not valid UTF-8 or UTF-16".to_owned()))?;
         // YAML accepts both line endings, but only text with LF endings can be written as a
         // readable block scalar.
         let text = text.replace("\r\n", "\n");
@@ -77,7 +63,7 @@ impl Content {
             });
         };
         if documents.len() > 1 {
-            return Err(Wrong::Object(format!(
+            return Err(Wrong(format!(
                 "line {line}: found a Kubernetes object in a file with {} documents; provide either a single {KIND} or only the patch text",
                 documents.len()
             )));
@@ -86,19 +72,18 @@ impl Content {
         let (kind, version) = (said("/kind"), said("/apiVersion"));
         let ours = format!("{}/{}", names::GROUP, names::VERSION);
         if (kind, version) != (Some(KIND), Some(ours.as_str())) {
-            return Err(Wrong::Object(format!(
+            return Err(Wrong(format!(
                 "expected a {KIND} ({ours}), but found a {} ({})",
                 kind.unwrap_or_default(),
                 version.unwrap_or_default()
             )));
         }
         let Some(patch) = said("/spec/patch") else {
-            return Err(Wrong::Object(
-                "spec.patch is missing or is not a string".to_owned(),
-            ));
+            return Err(Wrong("spec.patch is missing or is not a string".to_owned()));
         };
         within_limit(patch)?;
-        ichor_machine_config::entries(patch, consent).map_err(Wrong::InObject)?;
+        ichor_machine_config::entries(patch, consent)
+            .map_err(|error| Wrong(format!("spec.patch: {error}")))?;
         Ok(Self {
             text: patch.to_owned(),
             object: Some(object.clone()),
@@ -124,27 +109,30 @@ impl Content {
         };
         for key in ["name", "namespace", "uid"] {
             let of = |value: &Value| value["metadata"][key].as_str().map(str::to_owned);
-            match (of(given), of(object)) {
-                (Some(theirs), Some(ours)) if theirs != ours => {
-                    return Err(Wrong::Object(format!(
-                        "the manifest has metadata.{key} {theirs}, but the {KIND} being updated has {ours}"
-                    )));
-                }
-                _ => {}
+            if let (Some(theirs), Some(ours)) = (of(given), of(object))
+                && theirs != ours
+            {
+                return Err(Wrong(format!(
+                    "the manifest has metadata.{key} {theirs}, but the {KIND} being updated has {ours}"
+                )));
             }
         }
         let generation = |value: &Value| value["metadata"]["generation"].as_i64();
         if let (Some(theirs), Some(now)) = (generation(given), generation(object))
             && theirs != now
         {
-            return Err(Wrong::Stale { theirs, now });
+            return Err(Wrong(format!(
+                "the manifest is based on generation {theirs}, but the object in the cluster is now at generation {now}. Get the current version and make your change again"
+            )));
         }
         let fields = other_fields(given, object);
         if fields.is_empty() {
-            Ok(())
-        } else {
-            Err(Wrong::OtherFields { fields })
+            return Ok(());
         }
+        let fields = fields.join(", ");
+        Err(Wrong(format!(
+            "update-patch can change only spec.patch, but the manifest also changes {fields}. Edit other fields in Git, or with kubectl edit tcp if the object is not deployed from Git"
+        )))
     }
 }
 
@@ -165,7 +153,9 @@ pub fn text_of(object: &Value) -> &str {
 fn within_limit(text: &str) -> Result<(), Wrong> {
     let has = text.chars().count();
     if has > PATCH_LIMIT {
-        return Err(Wrong::TooLong { has });
+        let cause =
+            format!("the patch has {has} characters, which exceeds the limit of {PATCH_LIMIT}");
+        return Err(Wrong(cause));
     }
     Ok(())
 }

@@ -20,8 +20,7 @@ use crate::actions::start::WithPatch;
 use crate::client::access;
 use crate::client::consent::Consent;
 use crate::client::session::Session;
-use crate::git::Change;
-use crate::git::{Checkout, Error as GitError, Outcome};
+use crate::git::{Change, Checkout, Error as GitError, Outcome};
 use crate::plan::write::{Action, Edit, PullRequest, WritePlan, plan_write};
 use crate::ui::error::{Error, exit};
 use crate::ui::io::Io;
@@ -146,7 +145,7 @@ pub struct Finished {
 impl Finished {
     /// Success, unless it is unknown whether Git contains the object.
     pub fn exit_code(&self) -> u8 {
-        match self.record.gitops.git {
+        match self.record.git {
             Some(GitResult::CannotTell) => exit::ERROR,
             _ => exit::DONE,
         }
@@ -267,12 +266,9 @@ impl<'a> Run<'a> {
     }
 
     fn decide(&self) -> WritePlan {
-        let gated = self.gated;
-        plan_write(
-            &self
-                .gathered
-                .snapshot(gated.action(), self.consent_in_git, gated.overridden),
-        )
+        let (action, overridden) = (self.gated.action(), self.gated.overridden);
+        let gathered = &self.gathered;
+        plan_write(&gathered.snapshot(action, self.consent_in_git, overridden))
     }
 
     fn words(&self) -> Words {
@@ -301,10 +297,8 @@ impl<'a> Run<'a> {
     /// The result of the write itself, before anything is proposed.
     pub fn written(&self, written: Written) -> Finished {
         let (gated, actor) = (self.gated, self.actor.clone());
-        let (action, kind) = (
-            gated.action().audit(written == Written::Override),
-            gated.action().kind(),
-        );
+        let action = gated.action().audit(written == Written::Override);
+        let kind = gated.action().kind();
         Finished {
             record: AuditRecord::new(gated.session, actor, &action, kind, gated.name),
             written,
@@ -357,10 +351,8 @@ impl<'a> Run<'a> {
                 "If the manifest was already deleted from Git, add --override to remove the machine.".clone_into(&mut next);
             }
             GitError::CannotTell(_) if !self.gated.session.is_dry() => {
-                next = format!(
-                    "{next}\n{}",
-                    self.save(patch.as_deref(), Some(edit)).message
-                );
+                let saved = self.save(patch.as_deref(), Some(edit));
+                next = format!("{next}\n{}", saved.message);
             }
             _ => {}
         }

@@ -81,7 +81,7 @@ impl Gathered {
             let owner = forecast::look_up(&reader, &tracking, argocd).await;
             (tracking, owner)
         });
-        let (origin, unreadable) = origin(session, &owner).await;
+        let origin = origin(session, &owner).await;
         Ok(Self {
             namespace,
             name: name.to_owned(),
@@ -89,8 +89,8 @@ impl Gathered {
             subject,
             tracking,
             owner,
-            origin,
-            unreadable,
+            unreadable: origin.as_ref().err().cloned(),
+            origin: origin.unwrap_or_default(),
             cluster,
         })
     }
@@ -166,19 +166,16 @@ async fn cluster(session: &Session, object: &Value) -> Cluster {
 }
 
 /// Reads the owner's sources, or returns why they are unreadable.
-async fn origin(session: &Session, owner: &Owner) -> (Option<Origin>, Option<String>) {
-    let unreadable = |why: String| (None, Some(why));
+async fn origin(session: &Session, owner: &Owner) -> Result<Option<Origin>, String> {
     let answer = match owner {
-        Owner::Nobody | Owner::CannotTell(_) => return (None, None),
+        Owner::Nobody | Owner::CannotTell(_) => return Ok(None),
         Owner::ArgoCd { application, .. } => application,
         Owner::Flux { object, .. } => object,
     };
     let found = match answer {
         Answer::Found(found) => found,
-        Answer::Absent | Answer::NoKind => {
-            return unreadable("not found in this cluster".to_owned());
-        }
-        Answer::Failed(why) => return unreadable(why.clone()),
+        Answer::Absent | Answer::NoKind => return Err("not found in this cluster".to_owned()),
+        Answer::Failed(why) => return Err(why.clone()),
     };
     let origin = match owner {
         Owner::ArgoCd { .. } => source::argocd(found),
@@ -194,10 +191,10 @@ async fn origin(session: &Session, owner: &Owner) -> (Option<Origin>, Option<Str
                 source::flux(found, Some(&repository), &variables)
             }
             Ok(None) => source::flux(found, None, &[]),
-            Err(why) => return unreadable(why.to_string()),
+            Err(why) => return Err(why.to_string()),
         },
     };
-    (Some(origin), None)
+    Ok(Some(origin))
 }
 
 /// Reads a Kustomization's GitRepository. Returns `None` if it is absent or the source is not Git.

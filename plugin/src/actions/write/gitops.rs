@@ -14,8 +14,9 @@ use super::gather::Gathered;
 use super::{Write, content, diff};
 use crate::client::session::Session;
 use crate::git::source::{self, Files, Source};
-use crate::git::{self, Access, Change, Checkout, Error, Object, Prepared, Work};
-use crate::git::{Description, Outcome};
+use crate::git::{
+    self, Access, Change, Checkout, Description, Error, Object, Outcome, Prepared, Work,
+};
 use crate::plan::write::{Edit, PullRequest};
 use crate::ui::error::Request;
 use crate::ui::io::Io;

@@ -10,12 +10,10 @@ use crate::actions::write::words::words;
 use crate::client::access;
 use crate::client::consent::Consent;
 use crate::git::Outcome;
-use crate::plan::write::Action;
-use crate::plan::write::Edit;
+use crate::plan::write::{Action, Edit};
 use crate::ui::error::Error;
-use crate::ui::interrupt;
 use crate::ui::io::Io;
-use crate::ui::output;
+use crate::ui::{interrupt, output};
 
 /// The result of one write.
 #[derive(Debug)]
@@ -53,14 +51,10 @@ impl GatedWrite<'_> {
         if let Some(Err(error)) = self.start.map(|start| start.result(self.name)) {
             code = io.fail(&error);
         }
-        let content_refused = match &ended {
-            Err(failed) => failure::content_refused(&failed.error),
-            Ok(_) => None,
-        };
+        let failed = ended.as_ref().err();
         Ok(Ended {
             code,
-
-            content_refused,
+            content_refused: failed.and_then(|failed| failure::content_refused(&failed.error)),
             written: ended.ok().map(|finished| finished.record),
         })
     }
@@ -167,12 +161,7 @@ impl GatedWrite<'_> {
             io.out_lines([format!("{object} {name:?} {said}{dry}")]);
         }
         Self::patch(finished.patch.as_deref(), io);
-        io.out_lines(
-            finished
-                .proposal
-                .iter()
-                .map(|outcome| in_git(finished, outcome)),
-        );
+        io.out_lines(finished.proposal.iter().map(|o| in_git(finished, o)));
         if let Some(notice) = &finished.record.notice {
             io.note(notice);
         }

@@ -42,10 +42,8 @@ async fn read_one(session: &Session, namespace: &str, source: &Value) -> Option<
         Foreign::Found(object) if kind == "Secret" => {
             let secret: Secret = serde_json::from_value(object).ok()?;
             let data = secret.data.into_iter().flatten();
-            Some(
-                data.map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned()))
-                    .collect(),
-            )
+            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+            Some(data.map(|(key, value)| (key, text(&value.0))).collect())
         }
         Foreign::Found(object) => {
             let config_map: ConfigMap = serde_json::from_value(object).ok()?;

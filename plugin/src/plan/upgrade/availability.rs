@@ -6,8 +6,7 @@ use ichor_rules::membership::may_be_member;
 use ichor_text::abridged;
 use ichor_text::shell::Command;
 use ichor_upgrade::extensions::{contains, is_retired, reported, selecting};
-use ichor_upgrade::obstacle;
-use ichor_upgrade::{FactoryRepository, Installer, Plan, Version};
+use ichor_upgrade::{FactoryRepository, Installer, Plan, Version, obstacle};
 
 use crate::client::factory::{Error, Factories};
 use crate::client::resources::name_of;

@@ -11,7 +11,7 @@ use ichor_text::abridged;
 use ichor_upgrade::{Hop, Minor};
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::client::resources::name_of;
+use crate::client::resources::{name_of, names_of};
 use crate::client::session::Session;
 use crate::plan::quick_restarts;
 use crate::plan::upgrade::{ApiInterruption, Preview};
@@ -114,19 +114,10 @@ fn describe_api(
         .iter()
         .filter(|m| m.is_control_plane() && may_be_member(m))
         .collect();
-    let changed: Vec<_> = preview
-        .plan
-        .hops
-        .iter()
-        .filter(|hop| {
-            hop.machines.iter().any(|planned| {
-                control_planes
-                    .iter()
-                    .any(|m| name_of(&m.metadata) == planned.name)
-            })
-        })
-        .map(|hop| hop.component)
-        .collect();
+    let names = names_of(control_planes.iter().copied());
+    let reaches = |hop: &&Hop| hop.machines.iter().any(|m| names.contains(&&*m.name));
+    let hops = preview.plan.hops.iter().filter(reaches);
+    let changed: Vec<_> = hops.map(|hop| hop.component).collect();
     if changed.is_empty() {
         return;
     }
@@ -143,25 +134,16 @@ fn describe_api(
         Some(_) if !cluster.moves_virtual_ip() => Some(ApiInterruption::HandoverDisabled),
         _ => None,
     };
-    let servers = control_planes
-        .iter()
-        .filter_map(|m| Some((name_of(&m.metadata), m.api_server()?)));
-    let unprobed: Vec<_> = servers
-        .clone()
-        .filter(|(_, server)| !server.probed)
-        .map(|(name, _)| name)
-        .collect();
+    let is_unprobed = |m: &&TalosMachine| m.api_server().is_some_and(|server| !server.probed);
+    let unprobed = names_of(control_planes.iter().copied().filter(is_unprobed));
     if !unprobed.is_empty() {
         preview.notes.push(format!(
             "Warning: the agent cannot reach /readyz on {}, and relies on the readiness of the API server's pod.",
             abridged(&unprobed, 5)
         ));
     }
-    if servers
-        .clone()
-        .any(|(_, server)| !server.terminates_watches)
-        && !cluster.is_observed()
-    {
+    let mut servers = control_planes.iter().filter_map(|m| m.api_server());
+    if servers.any(|server| !server.terminates_watches) && !cluster.is_observed() {
         let offer = quick_restarts::offer(name_of(&cluster.metadata), here);
         preview.notes.push(offer);
     }

@@ -39,18 +39,11 @@ pub async fn check(
         }
         let schematic = schematics.get(&entry.repository).and_then(Option::as_ref);
         let new = schematic.map_or_else(|| entry.extensions.clone(), Schematic::extensions);
-        let mut warn = |text| {
-            warnings
-                .entry(text)
-                .or_default()
-                .push(name_of(&machine.metadata));
-        };
+        let name = name_of(&machine.metadata);
+        let mut warn = |text| warnings.entry(text).or_default().push(name);
 
-        let dropped: Vec<_> = running
-            .iter()
-            .copied()
-            .filter(|name| !contains(&new, name))
-            .collect();
+        let mut dropped = running.clone();
+        dropped.retain(|name| !contains(&new, name));
         if !dropped.is_empty() {
             let verb = if schematic.is_some() {
                 "removes"
@@ -96,10 +89,6 @@ pub async fn check(
 
 async fn read(repository: &str, factories: Factories<'_>) -> Option<Schematic> {
     let repository = FactoryRepository::parse(repository)?;
-    factories
-        .of(repository.factory)
-        .ok()?
-        .schematic(repository.schematic)
-        .await
-        .ok()
+    let factory = factories.of(repository.factory).ok()?;
+    factory.schematic(repository.schematic).await.ok()
 }

@@ -143,14 +143,12 @@ impl Check<'_> {
 
     /// Before a Kubernetes upgrade, the agent inspects every machine that is not skipped.
     fn preflight(&mut self, request: &TalosOperation) {
+        let planned = &self.preview.plan.hops[0].machines;
         for machine in self.snapshot.machines.iter() {
             let name = name_of(&machine.metadata);
             if request.kubernetes_target().is_some()
                 && machine.ready_reason() == Some(MachineReadyReason::NodeUnreachable)
-                && self.preview.plan.hops[0]
-                    .machines
-                    .iter()
-                    .any(|m| m.name == name)
+                && planned.iter().any(|m| m.name == name)
                 && !request.skips(name)
             {
                 let message = format!("{name}: the Talos API is unreachable");
@@ -191,11 +189,8 @@ impl Check<'_> {
             Ok(_) if !self.preview.holds.is_empty() => {}
             Ok(plan) => {
                 let drains = request.kubernetes_target().is_none();
-                for check in plan
-                    .blocking()
-                    .iter()
-                    .filter(|c| drains || c.rule != Rule::Drain)
-                {
+                let applies = |c: &&ichor_rules::Check| drains || c.rule != Rule::Drain;
+                for check in plan.blocking().into_iter().filter(applies) {
                     let reason = check.reason().map_or(Reason::Waiting, Reason::from);
                     let wait = Obstacle::new(reason, check.cause.message.clone()).on(name);
                     self.preview.waits.push(wait);
@@ -208,12 +203,8 @@ impl Check<'_> {
     /// Adds the waits of the running upgrade whose facts only the agent reads.
     fn reported(&mut self, current: &TalosOperation, past: &mut TalosHistoryStatus) {
         let (session, snapshot) = (self.session, self.snapshot);
-        for group in group_all(
-            [self.cluster],
-            snapshot.machines.iter(),
-            &snapshot.operations,
-            None,
-        ) {
+        let machines = snapshot.machines.iter();
+        for group in group_all([self.cluster], machines, &snapshot.operations, None) {
             let all = history::update(past, &group, None, session.clock().now);
             let change = all
                 .iter()
@@ -306,11 +297,8 @@ pub(super) fn rebooted(plan: &ichor_upgrade::Plan) -> BTreeSet<String> {
 fn in_flight(snapshot: &Snapshot) -> Option<&str> {
     let unfinished = snapshot.operations.iter().filter(|o| !o.phase().is_over());
     let mut entries = unfinished.flat_map(TalosOperation::entries);
-    Some(
-        &entries
-            .find(|entry| entry.phase == OperationPhase::Running)?
-            .name,
-    )
+    let running = entries.find(|entry| entry.phase == OperationPhase::Running)?;
+    Some(&running.name)
 }
 
 /// Plans the reboots of the machines `names`, as far as time permits.

@@ -8,12 +8,8 @@ use super::{Action, Edit, Snapshot};
 
 /// The object, as in `TalosMachine default/m1`.
 fn object(snapshot: &Snapshot<'_>) -> String {
-    format!(
-        "{} {}/{}",
-        snapshot.action.kind(),
-        snapshot.namespace,
-        snapshot.name
-    )
+    let kind = snapshot.action.kind();
+    format!("{kind} {}/{}", snapshot.namespace, snapshot.name)
 }
 
 /// Appends the override hint to a refusal.
@@ -86,12 +82,11 @@ pub(super) fn other_repository(
 }
 
 pub(super) fn cannot_tell(snapshot: &Snapshot<'_>, why: &CannotTell) -> String {
-    let why = format!(
+    format!(
         "{} was not changed because Ichor cannot tell whether the change must be made in Git: {}",
         object(snapshot),
         printable(&why.to_string())
-    );
-    closed(snapshot, &why)
+    )
 }
 
 pub(super) fn patch_left(snapshot: &Snapshot<'_>, why: &CannotTell) -> String {

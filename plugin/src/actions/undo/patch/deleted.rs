@@ -4,12 +4,11 @@ use ichor_api::{TalosConfigPatch, names};
 
 use super::source::Found;
 use super::{Run, decode};
-use crate::actions::audit::{self};
-use crate::actions::start;
 use crate::actions::undo::Done;
-use crate::actions::write::gitops;
+use crate::actions::undo::select::Chosen;
 use crate::actions::write::gitops::declared;
-use crate::actions::write::refuse_unknown;
+use crate::actions::write::{gitops, refuse_unknown};
+use crate::actions::{audit, start};
 use crate::client::access;
 use crate::git::{Description, UNDO, Work};
 use crate::ui::error::Error;
@@ -57,22 +56,15 @@ impl Run<'_> {
         found: &Found,
         io: &mut Io<'_>,
     ) -> Result<Done, Error> {
-        let title = format!("the last change of patch {}", self.name);
+        let title = Chosen::Patch(self.name).title();
         self.scene.confirm(self.session, &title, io)?;
         self.propose(found, &Work::Remove, io).await
     }
 
     async fn propose(&self, found: &Found, work: &Work, io: &mut Io<'_>) -> Result<Done, Error> {
-        let Found {
-            checkout,
-            sources,
-            object,
-            past,
-        } = found;
-        let prepared = checkout
-            .prepare(sources, object, work)
-            .await
-            .map_err(|error| self.git_error(&error))?;
+        let (checkout, object) = (&found.checkout, &found.object);
+        let prepared = checkout.prepare(&found.sources, object, work).await;
+        let prepared = prepared.map_err(|error| self.git_error(&error))?;
         let verb = if *work == Work::Remove {
             "delete"
         } else {
@@ -84,7 +76,7 @@ impl Run<'_> {
             title: format!("{verb} {object}{UNDO}"),
             body: format!(
                 "Undoes commit {} for TalosConfigPatch `{}`.",
-                past.commit.id, object.name
+                found.past.commit.id, object.name
             ),
             overridden: self.session.overridden,
         };

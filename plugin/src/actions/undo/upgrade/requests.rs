@@ -6,8 +6,7 @@ use ichor_api::{TalosMachine, TalosOperation, TalosOperationSpec, names};
 use ichor_upgrade::undo::{Return, Undo};
 use ichor_upgrade::{Version, rollback};
 
-use crate::actions::rollback::MOST_NAMES;
-use crate::actions::rollback::rollback_spec;
+use crate::actions::rollback::{MOST_NAMES, rollback_spec};
 use crate::actions::submit::create_operation;
 use crate::actions::undo::Scene;
 use crate::client::resources::{self, is_active_rollout, name_of};
@@ -45,7 +44,7 @@ impl Request {
         }
     }
 
-    fn is_rollback(&self) -> bool {
+    pub fn is_rollback(&self) -> bool {
         self.operation.spec.rollback.is_some()
     }
 }
@@ -90,13 +89,8 @@ impl Requests {
         self.returns.is_empty() && self.canceled.is_empty()
     }
 
-    fn new_ones(&self) -> impl Iterator<Item = &Request> {
+    pub fn new_ones(&self) -> impl Iterator<Item = &Request> {
         self.returns.iter().filter(|own| own.is_new)
-    }
-
-    pub fn first_rollback(&self) -> Option<(&TalosOperation, &[TalosMachine])> {
-        let first = self.new_ones().find(|request| request.is_rollback())?;
-        Some((&first.operation, &first.machines))
     }
 
     /// Drops the returns that `earlier` has made, and returns the names of the remaining machines.
@@ -141,12 +135,8 @@ async fn create(
 }
 
 fn machines(scene: &Scene, planned: &Return) -> Vec<TalosMachine> {
-    let is_planned = |m: &&TalosMachine| {
-        planned
-            .machines
-            .iter()
-            .any(|own| own.name == name_of(&m.metadata))
-    };
+    let names: Vec<_> = planned.machines.iter().map(|m| m.name.as_str()).collect();
+    let is_planned = |m: &&TalosMachine| names.contains(&name_of(&m.metadata));
     scene.machines.iter().filter(is_planned).cloned().collect()
 }
 

@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 
 use ichor_api::overrides::digest;
 use ichor_gitops::forecast::{Forecast, Outcome};
+use itertools::Itertools as _;
 use serde_json::Value;
 
 use super::Run;
@@ -55,7 +56,7 @@ impl Run<'_> {
                 changes.extend(fields.iter().filter(|c| !c.is_made(before)).map(field));
             }
         }
-        let notes: Vec<String> = prepared.notes.iter().map(|note| escape(note)).collect();
+        let mut notes = prepared.notes.iter().map(|note| escape(note));
         let (impact, steps) = match self.impact(edit, overridden, &cluster) {
             Some(impact) => (impact, String::new()),
             None => self.upgrade_effect(in_git).await,
@@ -185,10 +186,11 @@ fn targets(target: &Value) -> String {
     match (target["role"].as_str(), target["machines"].as_array()) {
         (Some("controlplane"), _) => "the control planes".to_owned(),
         (Some(_), _) => "the workers".to_owned(),
-        (None, Some(names)) => {
-            let names: Vec<String> = names.iter().filter_map(Value::as_str).map(escape).collect();
-            names.join(", ")
-        }
+        (None, Some(names)) => names
+            .iter()
+            .filter_map(Value::as_str)
+            .map(escape)
+            .join(", "),
         (None, None) => "the machines that match `spec.target`".to_owned(),
     }
 }

@@ -6,9 +6,8 @@ use ichor_gitops::forecast::{Forecast, InGit};
 
 use super::{Failed, Finished, Interrupt, Run, Written};
 use crate::actions::audit::GitResult;
-use crate::actions::write::Call;
-use crate::actions::write::failure;
 use crate::actions::write::words::is_deletion;
+use crate::actions::write::{Call, failure};
 use crate::client::tracking;
 use crate::plan::write::{Action, AfterWrite, Edit, WritePlan};
 use crate::ui::error::Error;
@@ -25,13 +24,8 @@ impl Run<'_> {
     /// The forecast, if a sync is about to revert the override.
     pub fn imminent_revert(&self) -> Option<Forecast> {
         // Reading Git would delay the write. A field that the cluster lacks is not in Git either.
-        let in_git = match self
-            .wanted
-            .write
-            .changes()
-            .first()
-            .map(|change| change.read(&self.gathered.object))
-        {
+        let first = self.changes().first();
+        let in_git = match first.map(|change| change.read(&self.gathered.object)) {
             Some(serde_json::Value::Null) => InGit::No,
             _ if self.gated.action() == Action::UpdatePatch => InGit::Yes,
             _ => InGit::Unknown,
@@ -46,11 +40,7 @@ impl Run<'_> {
         // A document contains the forecast, and an approval has already shown it.
         let is_wanted = io.is_text() && !matches!(self.gated.call, Call::ConfirmFingerprint(_));
         if let Some(forecast) = self.imminent_revert().filter(|_| is_wanted) {
-            io.note(&tracking::notice(
-                self.gated.session,
-                &forecast,
-                Forecast::notice,
-            ));
+            io.note(&self.notice(&forecast));
             self.has_warned = true;
         }
         self.has_warned && !self.gated.is_revert_accepted
@@ -73,7 +63,7 @@ impl Run<'_> {
         let request = match then {
             AfterWrite::Propose(request) => request,
             AfterWrite::LeavePatch { notice } => {
-                finished.record.gitops.git = Some(GitResult::Manual);
+                finished.record.git = Some(GitResult::Manual);
                 finished.note(&format!("{notice}."));
                 self.hand_over(&mut finished, None, None);
                 return Ok(finished);
@@ -93,7 +83,7 @@ impl Run<'_> {
                 }
             }
             Some(Err((why, patch))) => {
-                finished.record.gitops.git = Some(GitResult::from(&why));
+                finished.record.git = Some(GitResult::from(&why));
                 finished.note(&format!("No pull request was opened: {why}."));
                 finished.note(why.next());
                 if !why.is_permanent()
@@ -140,19 +130,11 @@ impl Run<'_> {
         };
         written?;
         let mut finished = self.written(Written::Override);
-        self.check_receipt(&mut finished, receipts);
-        self.add_timing(&mut finished).await;
-        Ok(finished)
-    }
-
-    /// Warns unless the webhook has confirmed an override since the session had `receipts`.
-    pub(super) fn check_receipt(&self, finished: &mut Finished, receipts: usize) {
-        let (gated, session) = (self.gated, self.gated.session);
-        if !gated.session.is_dry() {
+        if !session.is_dry() {
             // The webhook fails closed for this deletion, so an agent has seen any that succeeds.
             let confirmed =
                 gated.action() == Action::DeleteMachine || session.override_receipts() > receipts;
-            finished.record.gitops.agent_confirmed = Some(confirmed);
+            finished.record.agent_confirmed = Some(confirmed);
             if !confirmed {
                 finished.note(&format!(
                     "Warning: no Ichor agent confirmed the override of {}. An override made while no agent is running is recorded only in the API server's audit log, not in Events or the override list. To check the agent:\n  kubectl ichor doctor{}",
@@ -161,6 +143,8 @@ impl Run<'_> {
                 ));
             }
         }
+        self.add_timing(&mut finished).await;
+        Ok(finished)
     }
 
     /// Gives the user the change that did not reach Git, and the revert warning.
@@ -170,20 +154,20 @@ impl Run<'_> {
         } else {
             let saved = self.save(patch.as_deref(), edit);
             finished.note(&saved.message);
-            finished.record.gitops.saved_change = saved.path;
+            finished.record.saved_change = saved.path;
         }
         self.warn_of_revert(finished, self.forecast(InGit::Unknown));
+    }
+
+    fn notice(&self, forecast: &Forecast) -> String {
+        tracking::notice(self.gated.session, forecast, Forecast::notice)
     }
 
     fn warn_of_revert(&self, finished: &mut Finished, forecast: Forecast) {
         if self.has_warned && forecast.is_imminent() {
             finished.note(REMINDER);
         } else {
-            finished.note(&tracking::notice(
-                self.gated.session,
-                &forecast,
-                Forecast::notice,
-            ));
+            finished.note(&self.notice(&forecast));
         }
         if forecast.switches.iter().any(|switch| switch.is_paused) {
             let list = format!("kubectl ichor override list{}", self.gated.session.here());
@@ -191,7 +175,7 @@ impl Run<'_> {
                 "After the merge, to see how to resume the sync:\n  {list}"
             ));
         }
-        finished.record.gitops.revert = Some(forecast);
+        finished.record.revert = Some(forecast);
     }
 }
 

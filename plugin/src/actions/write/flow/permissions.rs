@@ -31,12 +31,8 @@ impl Run<'_> {
             return Ok(());
         }
         let review = access::override_of(gated.session, gated.action().resource(), gated.name);
-        access::require(
-            gated.session,
-            &review,
-            &[vec![review.verb], self.verbs()].concat(),
-        )
-        .await
+        let verbs = [vec![review.verb], self.verbs()].concat();
+        access::require(gated.session, &review, &verbs).await
     }
 
     /// Checks the permissions of a direct write. A pull request needs none.
@@ -55,7 +51,7 @@ impl Run<'_> {
         if gated.action() == Action::DeleteMachine && !self.gathered.consents() {
             verbs.push("patch");
         }
-        let mut changes = self.wanted.write.changes().iter();
+        let mut changes = self.changes().iter();
         if changes.any(|c| matches!(c.path, [_, "join" | "replaceMember"]) && !c.is_made(object)) {
             verbs.push("approve");
         }

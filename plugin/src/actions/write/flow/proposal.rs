@@ -3,15 +3,13 @@
 use ichor_gitops::forecast::{self, Forecast, InGit, Owner, forecast};
 use ichor_gitops::tracking::FluxKind;
 use ichor_text::printable;
+use itertools::Itertools as _;
 use serde_json::{Value, json};
 
 use super::{Finished, Run};
-use crate::actions::write::Call;
 use crate::actions::write::gitops::Proposed;
-use crate::actions::write::unknown;
-use crate::actions::write::{Write, gitops};
-use crate::git::items;
-use crate::git::{Change, Error, Prepared, Work, patch_file};
+use crate::actions::write::{Call, Write, gitops, unknown};
+use crate::git::{Change, Error, Prepared, Work, items, patch_file};
 use crate::plan::write::{self, Edit};
 
 /// The result of saving a change.
@@ -53,7 +51,7 @@ impl Run<'_> {
     /// The object with the new values.
     pub(super) fn changed(&self) -> Value {
         let mut object = self.gathered.object.clone();
-        for change in self.wanted.write.changes() {
+        for change in self.changes() {
             change.make(&mut object);
         }
         object
@@ -151,12 +149,10 @@ impl Run<'_> {
                 && !change.is_made(git)
                 && !(is_like_absent(ours) && is_like_absent(theirs))
         };
-        let each = changes.iter().filter(differs);
-        let each: Vec<String> = each.map(ToString::to_string).collect();
-        (!each.is_empty()).then(|| {
+        let fields = changes.iter().filter(differs).join(", ");
+        (!fields.is_empty()).then(|| {
             format!(
-                "Git and the cluster already had different values for {}. Review the diff, because this change overwrites the value in Git.",
-                each.join(", ")
+                "Git and the cluster already had different values for {fields}. Review the diff, because this change overwrites the value in Git."
             )
         })
     }

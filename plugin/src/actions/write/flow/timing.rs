@@ -40,15 +40,8 @@ impl Run<'_> {
             return;
         };
         let patches = self.patches().await;
-        let defaults = [
-            SETTLE,
-            if patches.is_ok() {
-                SETTLE_WITHOUT_PATCHES
-            } else {
-                SETTLE
-            },
-        ];
-        let defaults = defaults.map(|text| {
+        let without = patches.as_ref().map_or(SETTLE, |_| SETTLE_WITHOUT_PATCHES);
+        let defaults = [SETTLE, without].map(|text| {
             text.parse()
                 .map(SignedDuration::unsigned_abs)
                 .unwrap_or_default()

@@ -1,11 +1,10 @@
 //! Describes new versions or installers by the difference between the plans without and with them.
 
-use std::collections::BTreeSet;
-
 use ichor_api::TalosCluster;
 use ichor_api::upgrade::Component;
 use ichor_text::{abridged, count};
 use ichor_upgrade::{Hop, Plan};
+use itertools::Itertools as _;
 use serde_json::Value;
 
 use super::Run;
@@ -18,24 +17,18 @@ impl Run<'_> {
     pub(super) async fn upgrade_effect(&self, in_git: Option<&Value>) -> (String, String) {
         let gathered = &self.gathered;
         let mut before = gathered.object.clone();
-        for change in self.wanted.write.changes() {
+        for change in self.changes() {
             let value = match change.read(in_git.unwrap_or(&gathered.object)) {
                 Value::Null if change.value.is_array() => Value::Array(Vec::new()),
                 value => value.clone(),
             };
             Change { value, ..*change }.make(&mut before);
         }
-        let machines = resources::machines(
-            self.gated.session,
-            Some(&gathered.namespace),
-            Some(&gathered.name),
-        )
-        .await;
+        let (namespace, name) = (Some(&*gathered.namespace), Some(&*gathered.name));
+        let machines = resources::machines(self.gated.session, namespace, name).await;
         let plan = |cluster| {
-            Some(ichor_upgrade::plan(
-                &serde_json::from_value::<TalosCluster>(cluster).ok()?,
-                machines.as_ref().ok()?,
-            ))
+            let cluster: TalosCluster = serde_json::from_value(cluster).ok()?;
+            Some(ichor_upgrade::plan(&cluster, machines.as_ref().ok()?))
         };
         let Some(after) = plan(self.changed()) else {
             return (
@@ -59,12 +52,7 @@ impl Run<'_> {
                 own.push(new);
             }
         }
-        let changes_talos = self
-            .wanted
-            .write
-            .changes()
-            .iter()
-            .any(|change| change.path[1] != "kubernetes");
+        let changes_talos = self.changes().iter().any(|c| c.path[1] != "kubernetes");
         let impact = if changes_talos && !after.blockers.is_empty() {
             MAY_REBOOT.to_owned()
         } else {
@@ -79,17 +67,13 @@ const MAY_REBOOT: &str =
 
 fn impact(hops: &[Hop]) -> String {
     let talos = hops.iter().filter(|hop| hop.component == Component::Talos);
-    let rebooted: BTreeSet<_> = talos
-        .flat_map(|hop| &hop.machines)
-        .map(|machine| machine.name.as_str())
-        .collect();
+    let rebooted = talos.flat_map(|hop| &hop.machines).map(|m| m.name.as_str());
+    let rebooted = rebooted.sorted().dedup().collect_vec();
     let mut sentences = vec![if rebooted.is_empty() {
         "This change reboots no machine.".to_owned()
     } else {
-        format!(
-            "Ichor drains and **reboots** {}.",
-            escape(&abridged(&Vec::from_iter(rebooted), 10))
-        )
+        let names = escape(&abridged(&rebooted, 10));
+        format!("Ichor drains and **reboots** {names}.")
     }];
     if hops
         .iter()
@@ -133,9 +117,9 @@ fn steps(plan: &Plan, own: &[Hop], others: &[&Hop]) -> String {
         ));
     }
     // A blocker's message can quote a machine, so only its reason is published.
-    let reasons: BTreeSet<_> = plan.blockers.iter().map(|b| b.reason.as_str()).collect();
+    let reasons = plan.blockers.iter().map(|b| b.reason.as_str());
+    let reasons = reasons.sorted().dedup().join(", ");
     if !reasons.is_empty() {
-        let reasons = Vec::from_iter(reasons).join(", ");
         paragraphs.push(format!(
             "The upgrade is blocked ({reasons}), and starts once it is possible. {UNKNOWN_STEPS}"
         ));

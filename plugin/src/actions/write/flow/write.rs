@@ -1,19 +1,14 @@
 //! Sends the patch or delete request, with preconditions on the object that was read.
 
 use super::{Finished, Run, Written};
-use crate::actions::write::api;
-use crate::actions::write::{Write, failure, merge_patch};
+use crate::actions::write::{Write, api, failure, merge_patch};
 use crate::ui::error::Error;
 
 impl Run<'_> {
     /// Writes once. An update is conditional on the version that was read, a deletion on the UID.
     pub(super) async fn write(&self) -> Result<(), Error> {
-        let gated = self.gated;
-        let (session, name, api) = (
-            gated.session,
-            gated.name,
-            api(gated.session, gated.action()),
-        );
+        let (session, name, action) = (self.gated.session, self.gated.name, self.gated.action());
+        let api = api(session, action);
         let answer = match &self.wanted.write {
             Write::Fields(changes) => {
                 let patch = merge_patch(changes, &self.gathered.object);
@@ -24,13 +19,11 @@ impl Run<'_> {
                 session.delete(&api, name, uid, None).await
             }
         };
-        match answer {
-            Ok(()) => {
-                self.start(1).await;
-                Ok(())
-            }
-            Err(error) => Err(failure::told(session, error, gated.action(), name).await),
+        if let Err(error) = answer {
+            return Err(failure::told(session, error, action, name).await);
         }
+        self.start(1).await;
+        Ok(())
     }
 
     /// The result if the object already has the change, which `--start` can still hasten.
