@@ -17,6 +17,7 @@ use kube::{Client, Config};
 use prometheus_client::registry::Registry;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::run::leading::lead;
@@ -151,7 +152,7 @@ async fn client(kubeconfig: Option<&PathBuf>) -> Result<(Client, Config), RunErr
 pub async fn publish_ca(args: PublishCaArgs) -> Result<(), RunError> {
     let (client, _) = client(args.kubeconfig.as_ref()).await?;
     let stop = CancellationToken::new();
-    let signals = tokio::spawn(wait_for_signals(stop.clone()));
+    let signals = stop_on_signals(stop.clone())?;
     let published = publish(client, &args, stop).await;
     signals.abort();
     published
@@ -219,7 +220,7 @@ pub async fn run(args: RunArgs, controllers: Handle) -> Result<(), RunError> {
     let judge = webhook.judge();
     let webhook = tokio::spawn(webhook.serve(serving.clone()));
 
-    let signals = tokio::spawn(wait_for_signals(stop.clone()));
+    let signals = stop_on_signals(stop.clone())?;
     tracing::info!(
         pod = args.instance.pod_name,
         uid = args.instance.pod_uid,
@@ -275,20 +276,19 @@ pub async fn run(args: RunArgs, controllers: Handle) -> Result<(), RunError> {
 }
 
 /// The first SIGTERM or SIGINT starts a graceful shutdown. The second exits immediately.
-async fn wait_for_signals(stop: CancellationToken) -> Result<(), RunError> {
+fn stop_on_signals(stop: CancellationToken) -> Result<JoinHandle<()>, RunError> {
     let mut term = signal(SignalKind::terminate()).map_err(RunError::Signals)?;
     let mut int = signal(SignalKind::interrupt()).map_err(RunError::Signals)?;
-    for first in [true, false] {
+    Ok(tokio::spawn(async move {
         tokio::select! { _ = term.recv() => {}, _ = int.recv() => {} }
-        if first {
-            tracing::info!(
-                "received a termination signal; waiting for calls in progress before shutting down"
-            );
-            stop.cancel();
-        }
-    }
-    tracing::warn!("received a second termination signal; exiting immediately");
-    std::process::exit(1);
+        tracing::info!(
+            "received a termination signal; waiting for calls in progress before shutting down"
+        );
+        stop.cancel();
+        tokio::select! { _ = term.recv() => {}, _ = int.recv() => {} }
+        tracing::warn!("received a second termination signal; exiting immediately");
+        std::process::exit(1);
+    }))
 }
 
 #[cfg(test)]
