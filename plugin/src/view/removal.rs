@@ -157,7 +157,7 @@ pub fn lines(machine: &TalosMachine, group: &Group<'_>, format: &Format) -> Vec<
     if machine.is_being_deleted() {
         if let Some(removal) = machine.removal() {
             // In a log, each step already has its line.
-            if !format.is_log() {
+            if !format.is_log() && !removal.steps.is_empty() {
                 add_paragraph(&mut lines, steps(removal, format.clock));
             }
             if let Some(by) = &removal.last_worker_waived_by {
