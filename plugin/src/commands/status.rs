@@ -5,7 +5,7 @@ pub mod operation;
 
 use clap::Args;
 use futures::future::OptionFuture;
-use ichor_api::{TalosCluster, TalosConfigPatch, TalosMachine, TalosOperation};
+use ichor_api::{TalosCluster, TalosConfigPatch, TalosHistory, TalosMachine, TalosOperation};
 
 use crate::actions::patch;
 use crate::args::cluster::OfFlag;
@@ -54,11 +54,14 @@ pub async fn run(session: &Session, args: &StatusArgs, io: &mut Io<'_>) -> Resul
         io.require_format(&output::TABLES, "status --watch")?;
         return Box::pin(watch(session, namespace, only, io)).await;
     }
-    // Only text shows the histories.
-    let objects = if io.is_text() {
-        Objects::with_histories(session, namespace, only).await?
-    } else {
-        Objects::read(session, namespace, only).await?
+    // List concurrently, so that the command takes one round trip.
+    let (histories, objects) = tokio::join!(
+        OptionFuture::from(io.for_text(histories(session, namespace, only))),
+        Objects::read(session, namespace, only),
+    );
+    let objects = Objects {
+        histories: histories.unwrap_or_default(),
+        ..objects?
     };
     let groups = objects.groups(only);
     for group in &groups {
@@ -80,6 +83,16 @@ pub async fn run(session: &Session, args: &StatusArgs, io: &mut Io<'_>) -> Resul
         io.out_lines(status::lines(&groups, &session.format(io), io.is_wide()));
     }
     Ok(exit::DONE)
+}
+
+/// The histories, which only text shows. The summary works without them.
+async fn histories(
+    session: &Session,
+    namespace: Option<&str>,
+    only: Option<&str>,
+) -> Vec<TalosHistory> {
+    let read = resources::histories(session, namespace, only);
+    read.await.unwrap_or_default()
 }
 
 async fn is_cluster(
@@ -141,12 +154,13 @@ async fn watch(
 ) -> Result<u8, Error> {
     // The shipped roles can get the Lease, but not watch it.
     let (wide, mut objects) = (io.is_wide(), Objects::default());
-    let is_text = io.is_text();
+    let read_histories = io.for_text(|| histories(session, namespace, only));
     let unwatched = async || {
-        let histories = is_text.then(|| resources::histories(session, namespace, only));
-        let leaderless = resources::leaderless_since(session);
-        let (since, histories) = tokio::join!(leaderless, OptionFuture::from(histories));
-        (since, histories.and_then(Result::ok).unwrap_or_default())
+        let histories = async {
+            let read = OptionFuture::from(read_histories.map(|read| read()));
+            read.await.unwrap_or_default()
+        };
+        tokio::join!(resources::leaderless_since(session), histories)
     };
     let keep = |objects: &mut Objects, read| (objects.leaderless_since, objects.histories) = read;
     let first = tokio::time::timeout(LEASE_INTERVAL / 5, unwatched()).await;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ichor_gitops::repository::{same_repository, shown};
+use ichor_gitops::repository::{argocd_sources, same_repository, shown};
 use ichor_k8s::json::text;
 use ichor_text::printable;
 use serde_json::{Map, Value, json};
@@ -160,14 +160,7 @@ fn refuse_fixed<T>(what: &str) -> Result<T, String> {
 /// If none of the sources is a directory on a branch.
 pub fn argocd(application: &Value) -> Origin {
     let spec = &application["spec"];
-    // Argo CD writes the hydrated branch, so changes must go to the dry source.
-    let sources = match spec.pointer("/sourceHydrator/drySource") {
-        Some(dry) => vec![dry.clone()],
-        None => match spec["sources"].as_array().filter(|all| !all.is_empty()) {
-            Some(all) => all.clone(),
-            None => vec![spec["source"].clone()],
-        },
-    };
+    let sources = argocd_sources(application);
     // A source that only provides files to another source renders nothing.
     let lends = |source: &Value| {
         is_filled(source.get("ref"))
