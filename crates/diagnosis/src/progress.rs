@@ -165,8 +165,10 @@ impl<'a> Progress<'a> {
     fn add(&mut self, operation: &'a TalosOperation, group: &Group<'_>) {
         self.operations.push(operation);
         let request = operation.upgrade_request();
-        let to = request.and_then(UpgradeRequest::to);
-        let version = lowest_version(to.into_iter()).unwrap_or_default();
+        let version = request.and_then(UpgradeRequest::to).and_then(version_of);
+        let version = version
+            .map(|version| version.to_string())
+            .unwrap_or_default();
         let work = match request {
             Some(UpgradeRequest::Kubernetes(_)) => {
                 return self.add_kubernetes(&version, Some(operation), group);

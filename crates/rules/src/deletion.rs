@@ -12,11 +12,11 @@ fn number(n: usize) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)
 }
 
-/// The control planes before and after the removal, and both as the numbers of a [`Check`].
-fn before_and_after(counted: &ApprovedControlPlanes) -> (usize, usize, Option<(i64, i64)>) {
+/// The control planes before and after the removal.
+fn before_and_after(counted: &ApprovedControlPlanes) -> (usize, usize) {
     let n = counted.n();
     let left = n - usize::from(counted.target_counts());
-    (n, left, Some((number(n), number(left))))
+    (n, left)
 }
 
 /// Refuses to remove one of `n` control planes if `n-1 < n/2+1` or none would remain. No override,
@@ -24,7 +24,8 @@ fn before_and_after(counted: &ApprovedControlPlanes) -> (usize, usize, Option<(i
 ///
 /// A target that is not a voter passes, because removing it does not affect the quorum.
 pub fn quorum(counted: &ApprovedControlPlanes, target: &str) -> Check {
-    let (n, left, numbers) = before_and_after(counted);
+    let (n, left) = before_and_after(counted);
+    let numbers = Some((number(n), number(left)));
     let pass = |message: String| Check::proceed(Rule::Quorum, numbers, message);
     if !counted.target_counts() {
         return pass(format!(
@@ -69,7 +70,8 @@ pub fn declared_count(
     declared: i32,
     is_unhealthy_long: bool,
 ) -> Check {
-    let (n, left, numbers) = before_and_after(counted);
+    let (n, left) = before_and_after(counted);
+    let numbers = Some((number(n), number(left)));
     let pass = |message: String| Check::proceed(Rule::DeclaredCount, numbers, message);
     if !counted.target_counts() {
         return pass(format!(

@@ -1,11 +1,10 @@
 //! Which requests `spec.mode: Observe` refuses, and how that is reported.
 
-use ichor_api::conditions::MachineReadyReason;
-use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
+use ichor_api::conditions::{MachineReadyReason, NODE_READY};
+use ichor_api::{ConditionStatus, TalosCluster, TalosMachine, TalosOperation};
 use ichor_text::shell::Command;
 use serde_json::json;
 
-use crate::availability::reported_node_ready;
 use crate::roles::Ability;
 
 /// The name of the rule in refusals and plans.
@@ -47,7 +46,9 @@ pub fn has_left(cluster: &TalosCluster, machine: &TalosMachine) -> bool {
         members.any(|member| member.machine == machine.metadata.name)
     });
     matches!(machine.ready_reason(), Some(Maintenance | NodeUnreachable))
-        && reported_node_ready(machine) == Some(false)
+        && machine
+            .condition(NODE_READY)
+            .is_some_and(|node| node.status == ConditionStatus::False)
         && !(machine.is_control_plane() && is_listed)
 }
 
@@ -63,7 +64,7 @@ pub fn refuses_removal(cluster: &TalosCluster, machine: &TalosMachine) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ichor_api::conditions::{NODE_READY, READY};
+    use ichor_api::conditions::READY;
 
     #[test]
     fn only_a_machine_that_has_left_can_be_deleted_in_observe_mode() {
@@ -77,6 +78,7 @@ mod tests {
             ("worker-1", "worker", "Healthy", "True", true),
             ("worker-1", "worker", "NodeNotReady", "False", true),
             ("worker-1", "worker", "NodeUnreachable", "True", true),
+            ("worker-1", "worker", "NodeUnreachable", "Unknown", true),
             ("worker-1", "worker", "NodeUnreachable", "False", false),
             ("cp-1", "controlplane", "NodeUnreachable", "False", true),
             ("cp-2", "controlplane", "Maintenance", "False", false),

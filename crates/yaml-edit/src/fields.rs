@@ -157,7 +157,7 @@ impl File<'_> {
                 format!("'{}'", text.replace('\'', "''"))
             }
             ScalarStyle::DoubleQuoted => render::json(value),
-            _ => self.in_brackets(&[], value),
+            _ => self.inline(value),
         };
         if place.is_empty() {
             new.insert(0, ' ');
@@ -176,17 +176,25 @@ impl File<'_> {
         self.indented(&render::manifest(&below), column)
     }
 
+    /// Renders `value` on one line, in the syntax of the file.
+    fn inline(&self, value: &Value) -> String {
+        if self.is_json() {
+            render::json(value)
+        } else {
+            render::inline(value)
+        }
+    }
+
     /// Renders `value` nested under `keys`, on one line.
     fn in_brackets(&self, keys: &[&str], value: &Value) -> String {
         match keys {
-            [] if self.is_json() => render::json(value),
-            [] => render::inline(value),
+            [] => self.inline(value),
             [first, below @ ..] => format!("{{{}}}", self.flow_entry(first, below, value)),
         }
     }
 
     fn flow_entry(&self, key: &str, below: &[&str], value: &Value) -> String {
-        let key = self.in_brackets(&[], &key.into());
+        let key = self.inline(&key.into());
         format!("{key}: {}", self.in_brackets(below, value))
     }
 

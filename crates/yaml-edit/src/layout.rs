@@ -96,8 +96,13 @@ impl Node {
     }
 }
 
-/// An open collection, and the key that waits for its value.
-type Frame = (Node, Option<(String, Range<usize>)>);
+struct Frame {
+    start: usize,
+    anchor: usize,
+    is_tagged: bool,
+    node: Kind,
+    key: Option<(String, Range<usize>)>,
+}
 
 /// The non-empty documents of a file. `None` if it cannot be parsed or uses YAML features that
 /// manifests do not.
@@ -131,12 +136,6 @@ pub(super) fn read(text: &str) -> Option<Vec<Node>> {
         if begins && let Some(Ok((Event::Anchor(..), at))) = events.peek() {
             start = start.min(at.byte_range()?.start);
         }
-        let node = |range, kind, anchor| Node {
-            range,
-            kind,
-            anchor,
-            is_tagged,
-        };
         let done = match event {
             Event::Comment(..) => {
                 told = told.max(range.end);
@@ -145,19 +144,28 @@ pub(super) fn read(text: &str) -> Option<Vec<Node>> {
             Event::MappingStart(style, anchor, _) => {
                 let flow = style == StructureStyle::Flow;
                 let entries = Vec::new();
-                stack.push((
-                    node(start..start, Kind::Map { flow, entries }, anchor),
-                    None,
-                ));
+                stack.push(Frame {
+                    start,
+                    anchor,
+                    is_tagged,
+                    node: Kind::Map { flow, entries },
+                    key: None,
+                });
                 continue;
             }
             Event::SequenceStart(style, anchor, _) => {
                 let flow = style == StructureStyle::Flow;
                 let items = Vec::new();
-                stack.push((node(start..start, Kind::List { flow, items }, anchor), None));
+                stack.push(Frame {
+                    start,
+                    anchor,
+                    is_tagged,
+                    node: Kind::List { flow, items },
+                    key: None,
+                });
                 continue;
             }
-            Event::MappingEnd | Event::SequenceEnd => close(stack.pop()?.0, range.end),
+            Event::MappingEnd | Event::SequenceEnd => close(stack.pop()?, range.end),
             Event::Scalar(said, style, anchor, _) => {
                 let end = match style {
                     ScalarStyle::Literal | ScalarStyle::Folded => {
@@ -169,24 +177,41 @@ pub(super) fn read(text: &str) -> Option<Vec<Node>> {
                     _ => start + text.get(start..range.end)?.trim_ascii_end().len(),
                 };
                 told = told.max(end);
-                if let Some((parent, key @ None)) = stack.last_mut()
-                    && matches!(parent.kind, Kind::Map { .. })
+                if let Some(Frame {
+                    node: Kind::Map { .. },
+                    key: key @ None,
+                    ..
+                }) = stack.last_mut()
                 {
                     *key = Some((said.into_owned(), start..end));
                     continue;
                 }
-                node(start..end, Kind::Scalar(said.into_owned(), style), anchor)
+                Node {
+                    range: start..end,
+                    kind: Kind::Scalar(said.into_owned(), style),
+                    anchor,
+                    is_tagged,
+                }
             }
-            Event::Alias(anchor) => node(range, Kind::Alias(anchor), 0),
+            Event::Alias(anchor) => Node {
+                range,
+                kind: Kind::Alias(anchor),
+                anchor: 0,
+                is_tagged,
+            },
             _ => continue,
         };
-        match stack
-            .last_mut()
-            .map(|(parent, key)| (&mut parent.kind, key))
-        {
+        match stack.last_mut() {
             None => roots.push(done),
-            Some((Kind::List { items, .. }, _)) => items.push(done),
-            Some((Kind::Map { entries, .. }, key)) => {
+            Some(Frame {
+                node: Kind::List { items, .. },
+                ..
+            }) => items.push(done),
+            Some(Frame {
+                node: Kind::Map { entries, .. },
+                key,
+                ..
+            }) => {
                 let (key, place) = key.take()?;
                 let mut value = done;
                 // An absent value is located after the key's colon.
@@ -216,8 +241,8 @@ pub(super) fn line_start(text: &str, at: usize) -> usize {
     at - line.trim_start_matches('\u{feff}').len()
 }
 
-fn close(mut node: Node, end: usize) -> Node {
-    let last = match &node.kind {
+fn close(frame: Frame, end: usize) -> Node {
+    let last = match &frame.node {
         Kind::Map {
             flow: false,
             entries,
@@ -225,6 +250,10 @@ fn close(mut node: Node, end: usize) -> Node {
         Kind::List { flow: false, items } => items.last().map(|item| item.range.end),
         _ => Some(end),
     };
-    node.range.end = last.unwrap_or_default().max(node.range.start);
-    node
+    Node {
+        range: frame.start..last.unwrap_or(frame.start).max(frame.start),
+        kind: frame.node,
+        anchor: frame.anchor,
+        is_tagged: frame.is_tagged,
+    }
 }

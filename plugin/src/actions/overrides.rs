@@ -25,14 +25,33 @@ use crate::plan::write::declared;
 /// The state of a pull request that has not been looked up.
 const UNKNOWN: &str = "unknown";
 
-/// Whether an object's owner syncs it. A paused parent also pauses its children.
-fn sync_state(owner: &Owner, switches: &[Switch]) -> &'static str {
-    match owner {
-        Owner::Nobody => "none",
-        _ if switches.iter().any(|switch| switch.is_paused) => "paused",
-        _ if owner.object().is_none() => UNKNOWN,
-        _ if switches.iter().all(|switch| switch.is_parent) => "manual",
-        _ => "active",
+/// Whether an object's owner syncs it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, derive_more::Display)]
+#[serde(rename_all = "camelCase")]
+pub enum SyncState {
+    #[display("active")]
+    Active,
+    /// The owner or one of its parents is paused.
+    #[display("paused")]
+    Paused,
+    #[display("manual")]
+    Manual,
+    /// Nothing manages the object.
+    #[display("none")]
+    None,
+    #[display("unknown")]
+    Unknown,
+}
+
+impl SyncState {
+    fn of(owner: &Owner, switches: &[Switch]) -> Self {
+        match owner {
+            Owner::Nobody => Self::None,
+            _ if switches.iter().any(|switch| switch.is_paused) => Self::Paused,
+            _ if owner.object().is_none() => Self::Unknown,
+            _ if switches.iter().all(|switch| switch.is_parent) => Self::Manual,
+            _ => Self::Active,
+        }
     }
 }
 
@@ -58,8 +77,7 @@ pub struct Row {
     pub state: OverrideState,
     /// How far the machines are, unless the object no longer has the change.
     pub machines: Option<String>,
-    /// `active`, `paused`, `manual`, `unknown`, or `none` if nothing manages the object.
-    pub sync: String,
+    pub sync: SyncState,
     /// Whether the state can still change.
     #[serde(skip)]
     pub is_current: bool,
@@ -135,7 +153,9 @@ pub async fn read(session: &Session, cluster: &TalosCluster) -> Vec<Row> {
         let state = live.map_or(record.state, |live| live.state(status, index, now));
         let mut switches = live.map(|live| switches(&live.owner)).unwrap_or_default();
         tracking::shorten(session, &mut switches);
-        let sync = live.map_or(UNKNOWN, |live| sync_state(&live.owner, &switches));
+        let sync = live.map_or(SyncState::Unknown, |live| {
+            SyncState::of(&live.owner, &switches)
+        });
         let belongs_in_git = record.kind != "TalosOperation"
             && (record.verb != "create" || !record.digests.is_empty());
         // A deleted object or a strictly approved one may have no GitOps owner to report drift.
@@ -159,7 +179,7 @@ pub async fn read(session: &Session, cluster: &TalosCluster) -> Vec<Row> {
                 .zip(fleet.as_ref().ok())
                 .filter(|_| matches!(state, OverrideState::Pending | OverrideState::Kept))
                 .and_then(|(live, fleet)| machines::progress(cluster, fleet, record, &live.object)),
-            sync: sync.to_owned(),
+            sync,
             is_current: is_followed(record, now),
             switches,
             needs_git: match state {

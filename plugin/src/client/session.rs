@@ -69,7 +69,7 @@ const SHOW_REQUESTS: u8 = 6;
 struct Journal {
     notes: Notes,
     override_receipts: usize,
-    ahead: Option<SignedDuration>,
+    ahead: SignedDuration,
     /// When the API server stopped responding.
     silent_since: Option<Timestamp>,
 }
@@ -412,7 +412,7 @@ impl Session {
     /// The current time on the API server's clock, so that ages and staleness checks do not depend
     /// on the local clock being correct.
     pub fn clock(&self) -> Clock {
-        let ahead = self.journal().ahead.unwrap_or_default();
+        let ahead = self.journal().ahead;
         Clock::relative(
             ichor_clock::now()
                 .saturating_add(ahead)
@@ -466,7 +466,11 @@ fn note_headers(journal: &mut Journal, headers: &http::HeaderMap) {
     if let Some(date) = date {
         let ahead = date.timestamp().duration_since(ichor_clock::now());
         // The header has one-second resolution, so ignore offsets of up to two seconds.
-        journal.ahead = (ahead.abs() > SignedDuration::from_secs(2)).then_some(ahead);
+        journal.ahead = if ahead.abs() > SignedDuration::from_secs(2) {
+            ahead
+        } else {
+            SignedDuration::ZERO
+        };
     }
 }
 
@@ -511,13 +515,13 @@ mod tests {
         };
         headers.insert(http::header::DATE, at(ichor_clock::now()));
         note_headers(&mut journal, &headers);
-        assert_eq!(journal.ahead, Some(SignedDuration::ZERO));
+        assert_eq!(journal.ahead, SignedDuration::ZERO);
         headers.insert(
             http::header::DATE,
             at(ichor_clock::now() + SignedDuration::from_hours(1)),
         );
         note_headers(&mut journal, &headers);
-        let ahead = journal.ahead.unwrap().as_secs();
+        let ahead = journal.ahead.as_secs();
         assert!((3590..=3600).contains(&ahead), "{ahead}");
     }
 }

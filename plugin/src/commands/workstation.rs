@@ -99,7 +99,8 @@ pub fn run(task: Task, flags: &ConnectionFlags, later: &[OsString], env: &Env) -
     let beside = location::program().map(|plugin| plugin.with_file_name(PROGRAM));
     let beside = beside.filter(|program| program.is_file());
     let Some(program) = beside.or_else(|| env.program(PROGRAM)) else {
-        return Error::failed(format!( "{} needs the program {PROGRAM}, which is neither beside the plugin nor on the PATH",
+        return Error::failed(format!(
+            "{} needs the program {PROGRAM}, which is neither beside the plugin nor on the PATH",
             task.name()
         ))
         .note(format!("In a checkout, make install provides it. To download it from the release instead:\n  {}", download()));

@@ -237,14 +237,9 @@ impl Checkout {
             let helper = format!("credential.https://{}.helper", self.remote.web_host());
             let ours = "!f() { test \"$1\" = get && printf 'username=%s\\npassword=%s\\n' \"$ICHOR_USER\" \"$ICHOR_TOKEN\"; }; f";
             // An empty value disables the user's own helpers.
-            git.args([
-                "-c",
-                &format!("{helper}="),
-                "-c",
-                &format!("{helper}={ours}"),
-            ])
-            .env("ICHOR_USER", &credential.user)
-            .env("ICHOR_TOKEN", &credential.token);
+            let (none, ours) = (format!("{helper}="), format!("{helper}={ours}"));
+            git.args(["-c", &none, "-c", &ours]);
+            credential.give(&mut git);
         }
         // After a redirect, git would send `http.extraHeader` and the answer of a catch-all
         // credential helper to the new host. The second setting outranks the user's own for a URL.

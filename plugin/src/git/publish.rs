@@ -27,22 +27,15 @@ pub struct Description {
 }
 
 /// The result of proposing a change.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// A pull request was opened.
-    #[display("opened pull request {}", _0.url)]
     Opened(PullRequest),
     /// An open pull request already contained exactly this change.
-    #[display("pull request {} is already open and contains this change", _0.url)]
     AlreadyOpen(PullRequest),
     /// The change was pushed to an open pull request, and replaced its earlier change.
-    #[display("pushed to the open pull request {}, replacing its earlier change and description", _0.url)]
     Updated(PullRequest),
     /// The branch was pushed, and the user must open the pull request.
-    #[display(
-        "pushed branch {branch}; open a pull request {}",
-        link.as_ref().map_or("on your Git host".to_owned(), |url| format!("at {url}"))
-    )]
     Pushed {
         /// The branch.
         branch: String,
@@ -50,7 +43,6 @@ pub enum Outcome {
         link: Option<String>,
     },
     /// Git already contains the change.
-    #[display("Git already contains this change")]
     AlreadyInGit,
 }
 
@@ -62,6 +54,37 @@ impl Outcome {
                 Some(request)
             }
             Self::Pushed { .. } | Self::AlreadyInGit => None,
+        }
+    }
+}
+
+impl std::fmt::Display for Outcome {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Opened(request) => write!(f, "opened pull request {}", request.url),
+            Self::Updated(request) => write!(
+                f,
+                "pushed to the open pull request {}, replacing its earlier change and description",
+                request.url
+            ),
+            Self::AlreadyOpen(request) => {
+                write!(
+                    f,
+                    "pull request {} is already open and contains this change",
+                    request.url
+                )
+            }
+            Self::Pushed {
+                branch,
+                link: Some(link),
+            } => write!(f, "pushed branch {branch}; open a pull request at {link}"),
+            Self::Pushed { branch, link: None } => {
+                write!(
+                    f,
+                    "pushed branch {branch}; open a pull request on your Git host"
+                )
+            }
+            Self::AlreadyInGit => f.write_str("Git already contains this change"),
         }
     }
 }

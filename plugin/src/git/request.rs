@@ -68,8 +68,8 @@ pub struct Secret {
 /// A username and token for a host. It must not derive `Debug`.
 #[derive(Clone)]
 pub(super) struct Credential {
-    pub user: String,
-    pub token: String,
+    user: String,
+    token: String,
 }
 
 impl Credential {
@@ -107,6 +107,12 @@ impl Credential {
             "" => message.to_owned(),
             token => message.replace(token, "***"),
         }
+    }
+
+    /// Sets the environment variables that the inline credential helper reads.
+    pub fn give(&self, git: &mut tokio::process::Command) {
+        git.env("ICHOR_USER", &self.user)
+            .env("ICHOR_TOKEN", &self.token);
     }
 }
 

@@ -198,8 +198,7 @@ pub async fn plan_in(
             checks.push(check);
             (lost, volumes) = (claims, kept.volumes());
         }
-        let check;
-        (check, pods) = if undrained {
+        let (check, judged) = if undrained {
             let message = format!(
                 "{name} is the only Node, so it is neither cordoned nor drained: its pods stop until it boots again"
             );
@@ -208,6 +207,7 @@ pub async fn plan_in(
             pods::judge(&seen, &options)
         };
         checks.push(check);
+        pods = judged;
     } else {
         unseen.clear();
     }
@@ -259,11 +259,13 @@ pub async fn plan_in(
         Some(pod) => Some(unblock(session, pod, &format).await),
         None => group.map(|group| next(&plan, machine, group, &format)),
     };
-    if !plan.is_blocked_by_data() {
-        kept.evacuations.clear();
-    }
-    plan.next = next
-        .map(|next| next.after_evacuations(&kept.evacuations, cluster.as_ref(), &session.given));
+    let evacuations = if plan.is_blocked_by_data() {
+        &kept.evacuations[..]
+    } else {
+        &[]
+    };
+    plan.next =
+        next.map(|next| next.after_evacuations(evacuations, cluster.as_ref(), &session.given));
     if let Some(request) = request.filter(|_| is_managed) {
         let volumes = storage::add_to(&mut plan, session, snapshot, machine, request);
         Box::pin(volumes).await;

@@ -6,7 +6,7 @@ use ichor_api::common::DrainOptions;
 use ichor_api::reason::Reason;
 use ichor_rules::drain::{
     Disposition, DrainContext, DrainPolicy, Forecast, Operator, blocked_by, budgets_of, classify,
-    controller, explain_for, forecast, is_agent_pod, is_ready, pod_name,
+    controller, describe_budget, explain_for, forecast, is_agent_pod, is_ready, pod_name,
 };
 use ichor_rules::{Check, Rule, Verdict};
 use ichor_storage::{User, host_paths, top_directory};
@@ -168,15 +168,8 @@ fn eviction(
         }
         Forecast::Free => (None, String::new()),
         Forecast::Allowed(budget) => {
-            let numbers = blocked_by(budget);
-            let detail = format!(
-                "covered by PodDisruptionBudget {} ({} allowed; {} healthy, {} required)",
-                numbers.name,
-                text::count(numbers.allowed, "disruption"),
-                numbers.current,
-                numbers.desired
-            );
-            (None, detail)
+            let described = describe_budget(&blocked_by(budget));
+            (None, format!("covered by PodDisruptionBudget {described}"))
         }
         Forecast::Blocked(budget) => match tried.get(&key(budget)) {
             Some(Tried::Allowed) => (None, String::new()),

@@ -130,12 +130,12 @@ impl Preview {
         let skipped = hold.take_if(|_| partial.is_some());
         let plan = partial.unwrap_or(plan);
         let members: Vec<_> = machines.iter().filter(|m| may_be_member(m)).collect();
-        let (mut holds, mut notes) = (Vec::new(), Vec::new());
+        let (mut held_by, mut remarks) = (Vec::new(), Vec::new());
         if !plan.hops.is_empty() {
-            holds = self::holds(cluster, hold, &members, &plan, here);
-            notes = self::notes(cluster, &members, &plan);
+            held_by = holds(cluster, hold, &members, &plan, here);
+            remarks = notes(cluster, &members, &plan);
         }
-        notes.extend(skipped.map(|hold| {
+        remarks.extend(skipped.map(|hold| {
             format!(
                 "These machines are left out, because an upgrade skipped them: {}.",
                 abridged(&hold.machines, SHOWN)
@@ -147,8 +147,8 @@ impl Preview {
             extensions: ichor_upgrade::extensions::request(cluster, members.iter().copied()),
             plan,
             not_checked,
-            holds,
-            notes,
+            holds: held_by,
+            notes: remarks,
             ..Self::default()
         }
     }

@@ -269,9 +269,13 @@ fn gate<'a>(snapshot: &Snapshot<'a>) -> Gate<'a> {
         Policy::Known { approval, gitops } => (approval == Approval::Strict, gitops),
         Policy::NoCluster => (false, None),
     };
+    if let Some(tracking) = tracking {
+        return tracked(snapshot, tracking, gitops);
+    }
+    if !is_strict {
+        return Gate::Open;
+    }
     match declared(gitops) {
-        _ if let Some(tracking) = tracking => tracked(snapshot, tracking, gitops),
-        _ if !is_strict => Gate::Open,
         None => Gate::Closed {
             reason: Reason::StrictWithoutRepository,
             why: message::strict_without_repository(snapshot),
@@ -347,6 +351,12 @@ fn edit(snapshot: &Snapshot<'_>) -> Edit {
     match snapshot.action {
         Action::DeleteMachine if !live || in_git == Some(false) => Edit::AddAllowDelete,
         Action::DeleteMachine | Action::DeletePatch => Edit::RemoveDocument,
-        _ => Edit::SetFields,
+        Action::Approve
+        | Action::Reject
+        | Action::UpdatePatch
+        | Action::Upgrade
+        | Action::Pause
+        | Action::Resume
+        | Action::Extensions => Edit::SetFields,
     }
 }

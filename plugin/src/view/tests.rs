@@ -551,6 +551,16 @@ fn removal_shows_steps_blocker_and_next_action() {
 }
 
 #[test]
+fn removal_without_steps_prints_no_table_header() {
+    let has_header = |machine: &TalosMachine| joined(&story(machine)).contains("STEP");
+    let mut machine = resetting();
+    assert!(has_header(&machine));
+    let status = machine.status.as_mut().unwrap();
+    status.removal.as_mut().unwrap().steps.clear();
+    assert!(!has_header(&machine));
+}
+
+#[test]
 fn removal_is_reversible_until_the_leave_intent_is_recorded() {
     assert!(!draining().is_past_return());
     assert!(resetting().is_past_return());

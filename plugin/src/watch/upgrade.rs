@@ -34,11 +34,14 @@ pub async fn run(
         display: Display::new(Pace::of(&history.changes)),
         last: None,
     };
-    let mut watch = Watch::new(session, Objects::default())
+    let objects = Objects {
+        machines,
+        ..Objects::default()
+    };
+    let watch = Watch::new(session, objects)
         .required::<TalosCluster>(Select::Name(name))
         .required::<TalosOperation>(Select::Cluster(name))
         .optional::<TalosMachine>(Select::Cluster(name));
-    watch.store.objects.machines = machines;
     let mut has_seen_versions = false;
     let followed = watch.follow(io, |store, format| {
         let Some(cluster) = store.objects.clusters.first() else {

@@ -177,7 +177,7 @@ impl Advisor<'_> {
                 } else {
                     action(operation)
                 };
-                let plan = ichor("plan", &verb).arg(name);
+                let plan = Command::new("kubectl ichor plan").arg(verb).arg(name);
                 Some(self.run("To see the pods that block the drain:", plan))
             }
             Remedy::StopSender => machines().find_map(|m| self.stop_sender(m)),

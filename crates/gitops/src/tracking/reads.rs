@@ -168,13 +168,11 @@ pub async fn track(
     subject: &Subject,
     argocd_namespace: &str,
 ) -> TrackingDecision {
-    let mut decided = track_all(reader, std::slice::from_ref(subject), argocd_namespace).await;
-    decided.pop().unwrap_or_else(|| {
-        TrackingDecision::CannotTell(CannotTell {
-            read: String::new(),
-            cause: "internal error: the ownership check did not reach a decision".to_owned(),
-        })
-    })
+    let decided = track_all(reader, std::slice::from_ref(subject), argocd_namespace).await;
+    decided
+        .into_iter()
+        .next()
+        .unwrap_or_else(|| led_nowhere(""))
 }
 
 /// Runs [`track`] for each of `subjects`. Objects that several of them need are read once.
@@ -196,8 +194,19 @@ pub async fn track_all(
         if questions.is_empty() {
             return decided;
         }
-        // `decide` asks only what is unanswered, so the loop terminates.
+        // Each iteration answers all of its questions, so the loop terminates. If a question ever
+        // repeats, report ownership as unknown.
+        if let Some(again) = questions.iter().find(|q| answers.contains_key(q)) {
+            return vec![led_nowhere(&again.to_string()); subjects.len()];
+        }
         let read = join_all(questions.iter().map(|question| ask(reader, question))).await;
         answers.extend(questions.into_iter().zip(read));
     }
+}
+
+fn led_nowhere(question: &str) -> TrackingDecision {
+    TrackingDecision::CannotTell(CannotTell {
+        read: question.to_owned(),
+        cause: "internal error: the ownership check did not reach a decision".to_owned(),
+    })
 }

@@ -20,8 +20,7 @@ use crate::{on_record, title};
 const LONGEST_REBOOT: Duration = Duration::from_mins(10);
 
 /// A boot-time value that `machine` does not run yet, and with which `damaged` has not recovered.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
-#[display("The next boot of {machine} {} the change to {entry} from which {damaged} has not recovered", if self.is_staged { "activates" } else { "omits" })]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StagedDamage<'m> {
     /// The machine whose patches request the value.
     pub machine: &'m str,
@@ -33,6 +32,17 @@ pub struct StagedDamage<'m> {
     pub is_staged: bool,
     /// Whether the damage has outlasted an ordinary recovery, and the value corrects no damage of `machine`.
     pub must_unstage: bool,
+}
+
+impl std::fmt::Display for StagedDamage<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let effect = if self.is_staged { "activates" } else { "omits" };
+        write!(
+            f,
+            "The next boot of {} {effect} the change to {} from which {} has not recovered",
+            self.machine, self.entry, self.damaged
+        )
+    }
 }
 
 /// The first value that waits for a boot of `machine`, and is a possible cause of a loss on one of

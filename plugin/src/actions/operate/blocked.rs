@@ -42,8 +42,11 @@ impl Operate<'_> {
     /// Fails if the plan of the first machine does not allow the operation to start. With
     /// `--watch`, a blocked operation stays queued.
     pub(super) async fn check_plan(&self) -> Result<(), Error> {
+        if self.session.watch {
+            return Ok(());
+        }
         let member = self.machines.iter().find(|m| is_member(m));
-        let (Some(machine), false) = (member.or(self.machines.first()), self.session.watch) else {
+        let Some(machine) = member.or(self.machines.first()) else {
             return Ok(());
         };
         let plan = match gather::plan_for(self.session, machine, Some(&self.request)).await {

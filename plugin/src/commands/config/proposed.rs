@@ -54,7 +54,10 @@ impl Input {
         if input.manifests.is_empty() && input.bare.is_empty() {
             let next = "To check Ichor's other objects: kubectl ichor check --help";
             let error = Error::usage("the input contains no TalosConfigPatch");
-            return Err(error.preferring(input.not_checked.first().map(|_| next.to_owned())));
+            if input.not_checked.is_empty() {
+                return Err(error);
+            }
+            return Err(error.note(next));
         }
         Ok(input)
     }

@@ -6,7 +6,7 @@ use ichor_gitops::tracking::TrackingDecision;
 use serde::Serialize;
 
 use crate::actions::write::gather;
-use crate::client::access;
+use crate::client::access::{self, AccessReview};
 use crate::client::kinds::Object;
 use crate::client::session::Session;
 use crate::client::target;
@@ -36,6 +36,9 @@ struct Checked {
     object: Option<String>,
     /// The object's GitOps manager.
     tracking: Option<String>,
+    /// Whether the object is known to be managed.
+    #[serde(skip)]
+    managed: bool,
     /// A prediction of whether a write would be reverted.
     forecast: Option<String>,
     /// The same forecast as fields.
@@ -45,65 +48,12 @@ struct Checked {
 /// Runs `override check`. Exits with 0 if the caller may override, and with 3 otherwise.
 pub async fn run(session: &Session, object: Option<&Object>, io: &mut Io<'_>) -> Result<u8, Error> {
     let object = OptionFuture::from(object.map(|named| target::declared(session, named))).await;
-    let object = object.as_ref();
-    let resource = object.map_or("talosmachines", |object| object.plural);
-    let name = object.map(|object| object.name.clone()).unwrap_or_default();
-    let gathered = match object {
-        Some(object) => Some(gather::of_object(session, object).await?),
-        None => None,
+    let (checked, review) = check(session, object.as_ref()).await?;
+    let code = if checked.may {
+        exit::DONE
+    } else {
+        exit::REFUSED
     };
-    let review = access::override_of(session, resource, &name);
-
-    let verbs: &[_] = match resource {
-        "talosmachines"
-            if gathered
-                .as_ref()
-                .is_none_or(|found| found.object["spec"]["approved"] != true) =>
-        {
-            &["patch", "delete", "approve"]
-        }
-        "talosclusters" => &["patch"],
-        _ => &["patch", "delete"],
-    };
-    let (may, missing, rules, actor) = tokio::join!(
-        access::may(session, &review),
-        access::missing(session, &review, verbs),
-        access::rules_for(session, &review),
-        access::actor(session),
-    );
-    let (may, missing) = (may?, missing?);
-    // Listing the granting rules is best effort. The result does not depend on it.
-    let (through, incomplete) = rules.unwrap_or((Vec::new(), true));
-    let revert = gathered.as_ref().map(|gathered| {
-        let change = Change::Fields {
-            paths: vec![match resource {
-                "talosmachines" => "/spec/approved".to_owned(),
-                _ => "/spec".to_owned(),
-            }],
-            in_git: InGit::Unknown,
-        };
-        let now = session.clock().now;
-        let mut approved = gathered.object.clone();
-        approved["spec"]["approved"] = true.into();
-        forecast(&gathered.subject, &change, &gathered.owner, now)
-            .for_update(&gathered.object, &approved)
-    });
-    let is_managed = gathered.as_ref().is_some_and(
-        |gathered| matches!(&gathered.tracking, TrackingDecision::Known(by) if by.is_managed()),
-    );
-    let notice = |forecast| tracking::notice(session, forecast, Forecast::instructions);
-    let checked = Checked {
-        actor,
-        may,
-        missing,
-        through: if may { through } else { Vec::new() },
-        incomplete,
-        object: object.map(|object| format!("{}/{}", object.kind, object.name)),
-        tracking: gathered.map(|gathered| gathered.tracking.to_string()),
-        forecast: revert.as_ref().map(notice),
-        revert,
-    };
-    let code = if may { exit::DONE } else { exit::REFUSED };
     if io.document(&checked)? {
         return Ok(code);
     }
@@ -155,7 +105,7 @@ pub async fn run(session: &Session, object: Option<&Object>, io: &mut Io<'_>) ->
         ));
     }
     // The forecast already reports an unmanaged object or an unknown owner.
-    if let Some(tracking) = checked.tracking.as_ref().filter(|_| is_managed) {
+    if let Some(tracking) = checked.tracking.as_ref().filter(|_| checked.managed) {
         lines.push(format!("{what} is {tracking}."));
     }
     if let Some(forecast) = &checked.forecast {
@@ -172,4 +122,69 @@ pub async fn run(session: &Session, object: Option<&Object>, io: &mut Io<'_>) ->
     lines.push(WHEN_THE_AGENT_IS_DOWN.to_owned());
     io.out_lines(lines);
     Ok(code)
+}
+
+async fn check(
+    session: &Session,
+    object: Option<&Object>,
+) -> Result<(Checked, AccessReview), Error> {
+    let resource = object.map_or("talosmachines", |object| object.plural);
+    let name = object.map(|object| object.name.clone()).unwrap_or_default();
+    let gathered = match object {
+        Some(object) => Some(gather::of_object(session, object).await?),
+        None => None,
+    };
+    let review = access::override_of(session, resource, &name);
+
+    let verbs: &[_] = match resource {
+        "talosmachines"
+            if gathered
+                .as_ref()
+                .is_none_or(|found| found.object["spec"]["approved"] != true) =>
+        {
+            &["patch", "delete", "approve"]
+        }
+        "talosclusters" => &["patch"],
+        _ => &["patch", "delete"],
+    };
+    let (may, missing, rules, actor) = tokio::join!(
+        access::may(session, &review),
+        access::missing(session, &review, verbs),
+        access::rules_for(session, &review),
+        access::actor(session),
+    );
+    let (may, missing) = (may?, missing?);
+    // Listing the granting rules is best effort. The result does not depend on it.
+    let (through, incomplete) = rules.unwrap_or((Vec::new(), true));
+    let revert = gathered.as_ref().map(|gathered| {
+        let change = Change::Fields {
+            paths: vec![match resource {
+                "talosmachines" => "/spec/approved".to_owned(),
+                _ => "/spec".to_owned(),
+            }],
+            in_git: InGit::Unknown,
+        };
+        let now = session.clock().now;
+        let mut approved = gathered.object.clone();
+        approved["spec"]["approved"] = true.into();
+        forecast(&gathered.subject, &change, &gathered.owner, now)
+            .for_update(&gathered.object, &approved)
+    });
+    Ok((
+        Checked {
+            actor,
+            may,
+            missing,
+            through: if may { through } else { Vec::new() },
+            incomplete,
+            object: object.map(|object| format!("{}/{}", object.kind, object.name)),
+            managed: gathered.as_ref().is_some_and(|gathered| {
+                matches!(&gathered.tracking, TrackingDecision::Known(by) if by.is_managed())
+            }),
+            tracking: gathered.map(|gathered| gathered.tracking.to_string()),
+            forecast: revert.as_ref().map(|forecast| tracking::notice(session, forecast, Forecast::instructions)),
+            revert,
+        },
+        review,
+    ))
 }

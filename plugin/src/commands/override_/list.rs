@@ -61,7 +61,7 @@ pub async fn run(session: &Session, all: bool, io: &mut Io<'_>) -> Result<u8, Er
             row.state.as_str().to_owned(),
             row.machines.clone().unwrap_or_default(),
             row.git.to_owned(),
-            row.sync.as_str().to_owned(),
+            row.sync.to_string(),
             match row.changed.as_slice() {
                 [] => row.verb.clone(),
                 changed => changed.join(", "),

@@ -40,7 +40,11 @@ impl Run<'_> {
             return;
         };
         let patches = self.patches().await;
-        let without = patches.as_ref().map_or(SETTLE, |_| SETTLE_WITHOUT_PATCHES);
+        let without = if patches.is_ok() {
+            SETTLE_WITHOUT_PATCHES
+        } else {
+            SETTLE
+        };
         let defaults = [SETTLE, without].map(|text| {
             text.parse()
                 .map(SignedDuration::unsigned_abs)
