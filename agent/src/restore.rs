@@ -118,7 +118,8 @@ async fn exit_on(kind: SignalKind, state: PathBuf, is_started: Arc<Mutex<bool>>)
 }
 
 fn open(args: &RestoreArgs) -> Result<(TalosConfig, Log)> {
-    let config = workstation::talosconfig(args.talosconfig.as_deref())?;
+    let config =
+        workstation::talosconfig(args.talosconfig.as_deref()).map_err(Error::Talosconfig)?;
     workstation::state::check(&args.state, "restore").map_err(Refusal::Occupied)?;
     workstation::state::create(&args.state, "restore").map_err(Error::file(&args.state))?;
     Ok((config, Log::open(&args.state)?))

@@ -4,6 +4,7 @@
 mod backup;
 mod history;
 mod kubernetes;
+mod patches;
 pub mod planner;
 mod prefetch;
 mod preflight;

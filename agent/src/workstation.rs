@@ -6,6 +6,7 @@ pub mod output;
 pub mod pace;
 pub mod state;
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -55,7 +56,9 @@ pub fn talosconfig(given: Option<&Path>) -> Result<TalosConfig> {
     let home = std::env::home_dir().unwrap_or_default();
     let path = given.map_or_else(|| home.join(".talos/config"), Path::to_owned);
     let bytes = std::fs::read(&path).map_err(Error::file(&path))?;
-    let text = ichor_text::decode(&bytes).unwrap_or_default();
+    let text = ichor_text::decode(&bytes)
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "not UTF-8 or UTF-16 text"))
+        .map_err(Error::file(&path))?;
     Ok(TalosConfig::parse(&text, Timestamp::now())?)
 }
 
@@ -66,4 +69,43 @@ pub fn connect(config: &TalosConfig, address: &str) -> Result<TalosClient, CallE
         read_deadline: Duration::from_secs(20),
     };
     TalosClient::connect_with(config, address, options)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The error for a talosconfig with this content, and the file's path.
+    fn rejection(content: &[u8]) -> (Error, PathBuf) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), content).unwrap();
+        let error = talosconfig(Some(file.path())).err().unwrap();
+        (error, file.path().to_owned())
+    }
+
+    #[test]
+    fn a_utf16_talosconfig_is_parsed_like_a_utf8_one() {
+        let text = "context: lab\ncontexts: {}\n";
+        let expected = rejection(text.as_bytes()).0.to_string();
+        assert!(expected.contains("is malformed"), "{expected}");
+        for encode in [u16::to_le_bytes, u16::to_be_bytes] {
+            let units = std::iter::once(0xfeff).chain(text.encode_utf16());
+            let content: Vec<u8> = units.flat_map(encode).collect();
+            assert_eq!(rejection(&content).0.to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn an_undecodable_talosconfig_is_reported_with_its_path() {
+        // Invalid UTF-8, truncated UTF-16 and an unpaired surrogate.
+        let contents: [&[u8]; 3] = [b"\xc3\x28", b"\xff\xfe\x61", b"\xff\xfe\x00\xd8"];
+        for content in contents {
+            let (error, path) = rejection(content);
+            let Error::File(named, cause) = &error else {
+                panic!("{error}");
+            };
+            assert_eq!(*named, path);
+            assert_eq!(cause.kind(), io::ErrorKind::InvalidData);
+        }
+    }
 }

@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use ichor_api::cluster::{AbandonedRemoval, NotWiped, TalosClusterStatus};
 use ichor_api::{TalosCluster, TalosMachine, names};
-use ichor_k8s::DirectReader;
 use ichor_lock::{Holder, LeaseRecord, Operation};
 use ichor_text::shell::Command;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::ResourceExt as _;
 use tokio::time::timeout;
 
 use crate::error::PassError;
@@ -188,7 +186,11 @@ pub async fn sweep(
     let lease = lease?;
     let holder = vanished_holder(cluster, machines, lease)?;
     let step = lease.step_of(&holder.operation);
-    let detail = |key: &str| Some((*step.as_ref()?.1.get(key)?).to_owned());
+    let detail = |key: &str| {
+        step.as_ref()
+            .and_then(|(_, details)| details.get(key))
+            .map(|v| (*v).to_owned())
+    };
     let Operation { name, uid, .. } = holder.operation.clone();
     let cluster_name = cluster.metadata.name.as_deref().unwrap_or_default();
     let namespace = &holder.operation.namespace;
@@ -197,20 +199,10 @@ pub async fn sweep(
     }
     let node = detail("node").unwrap_or_else(|| name.clone());
     let at = step.as_ref().map_or("Drain", |(step, _)| *step).to_owned();
-    let nodes: Vec<Node> = match ctx.credentials.kubernetes(cluster).await {
-        Ok(client) => DirectReader::new(client)
-            .list_all()
-            .await
-            .unwrap_or_default(),
-        Err(_) => Vec::new(),
-    };
-    let cordoned = nodes
-        .iter()
-        .find(|n| n.annotations().get(names::CORDONED_BY) == Some(&uid));
-    let found = cordoned.or_else(|| nodes.iter().find(|n| n.name_any() == node));
-    let cordoned = cordoned.map(Node::name_any);
-    let hardware_uuid = detail("hardware").or_else(|| system_uuid(found?));
-    let address = detail("address").or_else(|| internal_ip(found?));
+    let found = node_left(ctx, cluster, &node, &uid).await;
+    let cordoned = found.cordoned;
+    let hardware_uuid = detail("hardware").or(found.hardware_uuid);
+    let address = detail("address").or(found.address);
     if let (None, Some(uuid), Some(address)) = (&cordoned, &hardware_uuid, &address)
         && in_maintenance(ctx, address).await.as_ref() == Some(uuid)
     {
@@ -241,14 +233,55 @@ pub async fn sweep(
     })
 }
 
-fn system_uuid(node: &Node) -> Option<String> {
-    let uuid = &node.status.as_ref()?.node_info.as_ref()?.system_uuid;
-    (!uuid.is_empty()).then(|| uuid.to_lowercase())
+/// What the Nodes show about an abandoned removal.
+#[derive(Default)]
+struct NodeLeft {
+    /// The name of the Node that the removal cordoned.
+    cordoned: Option<String>,
+    hardware_uuid: Option<String>,
+    address: Option<String>,
 }
 
-fn internal_ip(node: &Node) -> Option<String> {
-    let mut addresses = node.status.as_ref()?.addresses.iter().flatten();
-    Some(addresses.find(|a| a.type_ == "InternalIP")?.address.clone())
+/// Reads the Node that the operation cordoned, or else the Node `name`.
+async fn node_left(
+    ctx: &Context,
+    cluster: &TalosCluster,
+    name: &str,
+    operation_uid: &str,
+) -> NodeLeft {
+    let Ok(client) = ctx.credentials.kubernetes(cluster).await else {
+        return NodeLeft::default();
+    };
+    let reader = ichor_k8s::DirectReader::new(client);
+    let nodes: Vec<Node> = reader.list_all().await.unwrap_or_default();
+    let is_cordoned = |node: &&Node| {
+        let marks = node.metadata.annotations.as_ref();
+        marks
+            .and_then(|a| a.get(names::CORDONED_BY))
+            .is_some_and(|by| by == operation_uid)
+    };
+    let cordoned = nodes.iter().find(is_cordoned);
+    let named = || {
+        nodes
+            .iter()
+            .find(|n| n.metadata.name.as_deref() == Some(name))
+    };
+    let status = cordoned.or_else(named).and_then(|n| n.status.as_ref());
+    NodeLeft {
+        cordoned: cordoned.and_then(|node| node.metadata.name.clone()),
+        hardware_uuid: status
+            .and_then(|s| s.node_info.as_ref())
+            .map(|info| info.system_uuid.to_lowercase())
+            .filter(|uuid| !uuid.is_empty()),
+        address: status
+            .and_then(|s| {
+                s.addresses
+                    .iter()
+                    .flatten()
+                    .find(|a| a.type_ == "InternalIP")
+            })
+            .map(|a| a.address.clone()),
+    }
 }
 
 /// Records an abandoned removal after its lock is taken over, before the first permit overwrites

@@ -31,20 +31,31 @@ pub(super) enum Answer {
     NamespaceTerminating,
     /// Any other error. The remaining evictions continue.
     Failed(String),
+    /// Not sent: the API server would return `SeveralBudgets`. Holds the PodDisruptionBudget names.
+    OverlappingBudgets(Vec<String>),
     /// Not sent: the pass ran out of time, or the lock was lost.
     NotYet,
     /// Not sent: the pod is the last Ready one of its ReplicaSet.
     LastReplica,
 }
 
-/// The response that an eviction would get.
-pub(super) async fn dry_run(client: &Client, pod: &Pod, limit: Duration) -> Answer {
-    evict(client, pod, None, true, limit).await
-}
-
 /// Sends one eviction with a UID precondition. It never retries, because a 429 is a
 /// PodDisruptionBudget's decision regardless of `Retry-After`.
 pub(super) async fn evict(
+    client: &Client,
+    pod: &Pod,
+    grace_period_seconds: Option<u32>,
+    limit: Duration,
+) -> Answer {
+    request(client, pod, grace_period_seconds, false, limit).await
+}
+
+/// The response that an eviction would get.
+pub(super) async fn dry_run(client: &Client, pod: &Pod, limit: Duration) -> Answer {
+    request(client, pod, None, true, limit).await
+}
+
+async fn request(
     client: &Client,
     pod: &Pod,
     grace_period_seconds: Option<u32>,

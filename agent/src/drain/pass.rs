@@ -341,8 +341,7 @@ fn again(outcome: &DrainOutcome, left: &[Left<'_>], went: bool, limits: &DrainLi
 fn has_stale_numbers(pods: &[&Pod], sent: &[Answer], known: &[PodDisruptionBudget]) -> bool {
     pods.iter().zip(sent).any(|(pod, sent)| {
         let covering = budgets_of(pod, known);
-        let refused = matches!(sent, Answer::Budget { .. })
-            || (*sent == Answer::SeveralBudgets && covering.len() < 2);
+        let refused = matches!(sent, Answer::Budget { .. } | Answer::SeveralBudgets);
         let listed = covering.first().map(|b| blocked_by(b).allowed);
         refused && listed.is_none_or(|allowed| allowed > 0)
     })

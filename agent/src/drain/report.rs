@@ -134,16 +134,13 @@ impl<'p> Left<'p> {
                 Self::new(pod, Reason::LastReplica, why).set_progressing()
             }
             Answer::Budget { text, .. } => Self::budget(pod, text, budgets, request),
+            Answer::OverlappingBudgets(names) => Self::several_budgets(pod, names),
             Answer::SeveralBudgets => {
-                let namespace = pod.namespace().unwrap_or_default();
-                let names = budgets_of(pod, budgets)
+                let names: Vec<_> = budgets_of(pod, budgets)
                     .iter()
-                    .map(|budget| format!("{namespace}/{}", budget.name_any()))
-                    .join(", ");
-                let why = format!(
-                    "cannot be evicted while more than one PodDisruptionBudget ({names}) selects the pod. Delete or narrow all but one"
-                );
-                Self::new(pod, Reason::SeveralBudgets, why)
+                    .filter_map(|b| b.metadata.name.clone())
+                    .collect();
+                Self::several_budgets(pod, &names)
             }
             Answer::Throttled(text) => Self::new(
                 pod,
@@ -168,6 +165,19 @@ impl<'p> Left<'p> {
                 Self::new(pod, Reason::Error, format!("eviction failed: {text}"))
             }
         }
+    }
+
+    fn several_budgets(pod: &'p Pod, names: &[String]) -> Self {
+        let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+        let names: Vec<_> = names.iter().map(|n| format!("{namespace}/{n}")).collect();
+        Self::new(
+            pod,
+            Reason::SeveralBudgets,
+            format!(
+                "cannot be evicted while more than one PodDisruptionBudget ({}) selects the pod. Delete or narrow all but one",
+                names.join(", ")
+            ),
+        )
     }
 
     fn budget(
@@ -231,10 +241,12 @@ pub(super) fn status(request: &DrainRequest<'_>, before: usize, left: &[Left<'_>
             let namespace = l.pod.metadata.namespace.clone().unwrap_or_default();
             let name = l.pod.metadata.name.clone().unwrap_or_default();
             let known = since.get(&(namespace.as_str(), name.as_str())).copied();
-            // The wait for a newly listed pod began at its creation or the drain's start.
-            let first_seen = l.pod.creation_timestamp().max(Some(started_at.clone()));
             DrainPodStatus {
-                since: known.cloned().or(first_seen),
+                since: Some(
+                    known
+                        .cloned()
+                        .unwrap_or_else(|| first_seen(l.pod, &started_at)),
+                ),
                 reason: l.reason,
                 budget: l.budget.clone(),
                 message: format!("{namespace}/{name}: {}", l.why),
@@ -288,6 +300,15 @@ pub(super) fn is_late(pod: &Pod, status: &DrainStatus, cordoned_at: Option<Times
     let times = created.as_ref().zip(started.as_ref());
     times.is_some_and(|(created, started)| created.0.duration_since(started.0) > SKEW)
         || cordoned_at.is_some_and(|at| has_returned(pod, at))
+}
+
+/// When the wait for a newly listed pod began: at its creation or the drain's start, whichever is
+/// later.
+fn first_seen(pod: &Pod, started_at: &Time) -> Time {
+    match &pod.metadata.creation_timestamp {
+        Some(created) if created.0 > started_at.0 => created.clone(),
+        _ => started_at.clone(),
+    }
 }
 
 /// Summarizes `left` with one sentence per reason: pod names, cause and the number omitted.

@@ -6,7 +6,6 @@ use ichor_api::names::CORDONED_BY;
 use ichor_rules::drain::{Forecast, blocked_by, budgets_of, cordoned_at, forecast, is_ready};
 use itertools::Itertools as _;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _};
 
@@ -24,11 +23,7 @@ pub(super) async fn protected<'p>(
     let known = budgets(client, pods, request.limits.read).await?;
     // A dry run uses up no disruption, but the pods stop together, also with those of the Nodes
     // that this rollout drains in parallel.
-    let mut used: HashMap<_, i32> = HashMap::new();
-    let mut use_up = |budget: &PodDisruptionBudget| {
-        let key = (budget.namespace(), budget.name_any());
-        *used.entry(key).and_modify(|count| *count += 1).or_insert(1)
-    };
+    let mut used = HashMap::new();
     let (nodes, _) = list(
         &Api::all(client.clone()),
         "Nodes",
@@ -43,19 +38,25 @@ pub(super) async fn protected<'p>(
             .iter()
             .filter(|pod| is_ready(pod) && pod.metadata.deletion_timestamp.is_none());
         for budget in running.flat_map(|pod| budgets_of(pod, &known)) {
-            use_up(budget);
+            *used
+                .entry((budget.namespace(), budget.name_any()))
+                .or_insert(0) += 1;
         }
     }
     let mut protected = Vec::new();
     for pod in pods {
         let mut answer = dry_run(client, pod, request.limits.evict).await;
-        if let (Answer::Admitted, Forecast::Allowed(budget)) = (&answer, forecast(pod, &known))
-            && use_up(budget) > blocked_by(budget).allowed
-        {
-            answer = Answer::Budget {
-                text: String::new(),
-                settled: true,
-            };
+        if let (Answer::Admitted, Forecast::Allowed(budget)) = (&answer, forecast(pod, &known)) {
+            let count = used
+                .entry((budget.namespace(), budget.name_any()))
+                .or_insert(0);
+            *count += 1;
+            if *count > blocked_by(budget).allowed {
+                answer = Answer::Budget {
+                    text: String::new(),
+                    settled: true,
+                };
+            }
         }
         if !matches!(answer, Answer::Admitted | Answer::Gone) {
             protected.push(Left::unevicted(pod, &answer, &known, request));

@@ -30,7 +30,11 @@ pub async fn settle(client: &Client, node: &str, pass: &DrainPass, limits: &Drai
         } else {
             pass.again
         };
-    let (Some(version), false) = (&pass.resource_version, pass.leaving.is_empty()) else {
+    let Some(version) = pass
+        .resource_version
+        .as_deref()
+        .filter(|_| !pass.leaving.is_empty())
+    else {
         sleep_until(until).await;
         return;
     };

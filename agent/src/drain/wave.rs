@@ -42,9 +42,9 @@ pub(super) async fn send(
     for (index, &pod) in pods.iter().enumerate() {
         let (budget, limit) = match forecast(pod, budgets) {
             Forecast::Free => (None, limits.unbudgeted),
-            // Not sent, because the API server would return this error.
-            Forecast::SeveralBudgets(_) => {
-                sent[index] = Answer::SeveralBudgets;
+            Forecast::SeveralBudgets(found) => {
+                let names = found.iter().map(|budget| budget.name_any()).collect();
+                sent[index] = Answer::OverlappingBudgets(names);
                 continue;
             }
             Forecast::Allowed(budget) => {
@@ -109,8 +109,7 @@ impl Group<'_> {
                 if let Some(sent) = needless() {
                     return (index, sent);
                 }
-                let (grace, limit) = (wave.grace_seconds, wave.limits.evict);
-                let answer = evict(wave.client, pod, grace, false, limit).await;
+                let answer = evict(wave.client, pod, wave.grace_seconds, wave.limits.evict).await;
                 // "Still being processed" describes the PodDisruptionBudget only if the pod is
                 // ready. An unready pod also gets it after a recent change.
                 if matches!(answer, Answer::Budget { settled, .. } if settled || is_ready(pod)) {

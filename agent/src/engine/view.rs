@@ -60,35 +60,43 @@ impl<'c> ClusterView<'c> {
     }
 
     /// Records another machine's etcd leave as done if a remaining member no longer lists its ID. That
-    /// machine's own removal performs the other steps later. Returns `None` if nothing was recorded.
-    async fn settle_leave(&self, machine: &TalosMachine, intent: &Intent) -> Option<()> {
+    /// machine's own removal performs the other steps later. Returns whether it was recorded.
+    async fn settle_leave(&self, machine: &TalosMachine, intent: &Intent) -> bool {
         if !intent.call().leaves_etcd() {
-            return None;
+            return false;
         }
-        let id = intent.member_id.as_deref().and_then(parse_etcd_id)?;
-        let (config, history) = self.credentials().await.ok()?;
-        let machines = self.control_planes().await.ok()?;
+        let Some(id) = intent.member_id.as_deref().and_then(parse_etcd_id) else {
+            return false;
+        };
+        let Ok((config, history)) = self.credentials().await else {
+            return false;
+        };
+        let Ok(machines) = self.control_planes().await else {
+            return false;
+        };
         let name = machine.metadata.name.as_deref();
         let observation = etcd::observe(self.ctx, &config, &machines, history, name).await;
-        let members = observation.members().filter(|m| !m.all.is_empty())?;
+        let Some(members) = observation.members().filter(|m| !m.all.is_empty()) else {
+            return false;
+        };
         let identity = machine.identity();
         let still_there = members.all.iter().any(|m| {
             m.listed.id == id || ichor_rules::owners::matches_identity(&m.listed, &identity)
         });
         if still_there {
-            return None;
+            return false;
         }
         let boot = intent.boot_id.clone();
         let record = |status: &mut TalosMachineStatus| record_left(status, boot, Some(id));
         if let Err(error) = crate::status::write(&self.ctx.client, machine, record).await {
             tracing::warn!(machine = name, error = %error, "failed to record that the machine has left etcd");
-            return None;
+            return false;
         }
         tracing::info!(
             machine = name,
             "confirmed that a control plane whose removal was interrupted has left etcd"
         );
-        Some(())
+        true
     }
 }
 
@@ -140,7 +148,7 @@ impl View for ClusterView<'_> {
             if intent.operation == own || !blocks_others(machine, intent) {
                 continue;
             }
-            if settle && self.settle_leave(machine, intent).await.is_some() {
+            if settle && self.settle_leave(machine, intent).await {
                 settled = true;
                 continue;
             }

@@ -22,7 +22,7 @@ pub(super) enum Error {
     )]
     JournalEntry(#[from] serde_json::Error),
     #[error(transparent)]
-    Talosconfig(#[from] crate::workstation::error::Error),
+    Talosconfig(crate::workstation::error::Error),
     #[error("cannot inspect {0}: {1}. Try again, or power the machine off and add it to --offline")]
     Inspect(String, CallError),
     #[error(transparent)]

@@ -221,7 +221,7 @@ impl<'a> Execution<'a> {
                 failpoint::hit("restore-reset-after-call");
                 result.map(drop)
             }
-            Call::Reboot => client.reboot(permit, CALL_DEADLINE).await.map(drop),
+            Call::Reboot => client.reboot(permit, CALL_DEADLINE).await,
             Call::Bootstrap => {
                 failpoint::hit("restore-bootstrap-after-intent");
                 let result = client.bootstrap_from_snapshot(permit, CALL_DEADLINE).await;

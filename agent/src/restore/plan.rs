@@ -118,9 +118,12 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
     offer_earlier_copies(earlier, &rescued, highest);
     let databases: Vec<_> = survivors.iter().chain([&objects]).collect();
     let mut unaccepted = describe_wipes(config, &survey, &plan, &databases).await?;
-    for accepted in &args.accept_data_loss {
-        unaccepted.retain(|name| accepted != "*" && accepted != name);
-    }
+    unaccepted.retain(|name| {
+        !args
+            .accept_data_loss
+            .iter()
+            .any(|accepted| accepted == "*" || accepted == name)
+    });
     let accept = (!unaccepted.is_empty())
         .then(|| Command::new("").flag("--accept-data-loss", unaccepted.iter().join(",")));
 
@@ -139,12 +142,18 @@ pub(super) async fn prepare(args: &RestoreArgs, config: &TalosConfig) -> Result<
     if let Some(flag) = accept {
         return Err(Refusal::LocalData(flag).into());
     }
-    if !args.yes && !types("This cannot be undone.", "restore").ok_or(Error::NeedsConfirmation)? {
-        return Err(Error::Declined);
+    if !args.yes {
+        ask()?;
     }
     redundant.0.clear();
     plan.confirmed_at = Timestamp::now().as_second();
     Ok(Some(plan))
+}
+
+fn ask() -> Result<()> {
+    let is_confirmed =
+        types("This cannot be undone.", "restore").ok_or(Error::NeedsConfirmation)?;
+    is_confirmed.then_some(()).ok_or(Error::Declined)
 }
 
 fn offer_earlier_copies(mut earlier: Vec<Saved>, rescued: &[Database], revision: Option<i64>) {

@@ -74,8 +74,12 @@ pub async fn run(
 ) -> Ended {
     // With an empty cache, no worker would count as unavailable.
     if let Some(cache) = ctx.cache.machines.get()
-        && let ready = ctx.stopping.run_until_cancelled(cache.wait_until_ready())
-        && !matches!(ready.await, Some(Ok(())))
+        && !matches!(
+            ctx.stopping
+                .run_until_cancelled(cache.wait_until_ready())
+                .await,
+            Some(Ok(()))
+        )
     {
         return Ok(Outcome::After(ctx.settings.retry));
     }

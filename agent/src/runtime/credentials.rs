@@ -199,9 +199,13 @@ impl Credentials {
         namespace: &str,
         secret: &str,
     ) -> Result<(String, String), CredentialsError> {
-        let id = self.read(namespace, secret, Purpose::Backup, &["accessKeyID"]);
-        let key = self.read(namespace, secret, Purpose::Backup, &["secretAccessKey"]);
-        Ok((id.await?, key.await?))
+        let id = self
+            .read(namespace, secret, Purpose::Backup, &["accessKeyID"])
+            .await?;
+        let key = self
+            .read(namespace, secret, Purpose::Backup, &["secretAccessKey"])
+            .await?;
+        Ok((id, key))
     }
 
     async fn read(

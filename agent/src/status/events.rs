@@ -4,9 +4,8 @@ use ichor_api::conditions::{REMOVAL, RESTORED, RemovalStep};
 use ichor_api::operation::OperationPhase;
 use ichor_api::{TalosCluster, TalosMachine, TalosOperation};
 use ichor_k8s::event::{NewEvent, Writer};
-use itertools::Itertools as _;
 use k8s_openapi::api::core::v1::ObjectReference;
-use kube::{Resource as _, ResourceExt as _};
+use kube::Resource as _;
 
 use crate::error::Unsupported;
 use crate::runtime::context::Context;
@@ -18,17 +17,25 @@ use crate::status::history;
 /// namespace deletes its own Events.
 pub async fn namespace_let_go(ctx: &Context, machine: &TalosMachine, machines: &[TalosMachine]) {
     let namespace = machine.metadata.namespace.clone().unwrap_or_default();
-    let describe = |m: &TalosMachine| match left_behind(m) {
-        Some(how) => format!("{} ({how})", m.name_any()),
-        None => m.name_any(),
-    };
+    let names: Vec<String> = machines
+        .iter()
+        .map(|m| {
+            let name = m.metadata.name.clone().unwrap_or_default();
+            left_behind(m).map_or_else(|| name.clone(), |how| format!("{name} ({how})"))
+        })
+        .collect();
     let text = format!(
         "namespace {namespace} is terminating, so Ichor stops managing these machines without draining or wiping them: {}",
-        machines.iter().map(describe).join(", ")
+        names.join(", ")
     );
-    // A fixed name gives one Event per namespace, whichever machine records it first.
-    let name = format!("{namespace}.ichor-let-go");
-    let event = warning(name, "LetGo", "NamespaceTerminating", &text);
+    let event = NewEvent {
+        // A fixed name gives one Event per namespace, whichever machine records it first.
+        name: format!("{namespace}.ichor-let-go"),
+        type_: "Warning",
+        action: "LetGo",
+        reason: "NamespaceTerminating",
+        note: &text,
+    };
     let regarding = ObjectReference {
         api_version: Some("v1".into()),
         kind: Some("Namespace".into()),
@@ -66,7 +73,7 @@ fn left_behind(machine: &TalosMachine) -> Option<String> {
 /// disappears with the TalosMachine.
 pub async fn let_go_unwiped(ctx: &Context, machine: &TalosMachine) {
     let name = machine.metadata.name.clone().unwrap_or_default();
-    let uid = machine.uid().unwrap_or_default();
+    let uid = machine.metadata.uid.clone().unwrap_or_default();
     let text = format!(
         "Ichor stopped managing {name} at {} (hardware UUID {}) during its removal: {}. \
          Check whether it is still an etcd member, and reset it with talosctl before you reuse it",
@@ -78,8 +85,13 @@ pub async fn let_go_unwiped(ctx: &Context, machine: &TalosMachine) {
             .unwrap_or("unknown"),
         left_behind(machine).as_deref().unwrap_or("not wiped"),
     );
-    let name = format!("ichor-let-go.{uid}");
-    let event = warning(name, "LetGo", "NotWiped", &text);
+    let event = NewEvent {
+        name: format!("ichor-let-go.{uid}"),
+        type_: "Warning",
+        action: "LetGo",
+        reason: "NotWiped",
+        note: &text,
+    };
     record(ctx, machine.object_ref(&()), event).await;
 }
 
@@ -88,26 +100,39 @@ pub async fn step(ctx: &Context, machine: &TalosMachine, reason: &str) {
     let Some(condition) = machine.condition(REMOVAL) else {
         return;
     };
-    let uid = machine.uid().unwrap_or_default();
-    let name = format!("ichor-{}.{uid}", reason.to_lowercase());
-    let action = condition.reason.as_str();
-    let event = normal(name, action, reason, &condition.message);
+    let uid = machine.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-{}.{uid}", reason.to_lowercase()),
+        type_: "Normal",
+        action: condition.reason.as_str(),
+        reason,
+        note: &condition.message,
+    };
     record(ctx, machine.object_ref(&()), event).await;
 }
 
 /// Warns, once for each removal, of the Ceph pools that stay degraded.
 pub async fn unfit_pools(ctx: &Context, machine: &TalosMachine, note: &str) {
-    let uid = machine.uid().unwrap_or_default();
-    let name = format!("ichor-pools.{uid}");
-    let event = warning(name, "Remove", "TooFewStorageHosts", note);
+    let uid = machine.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-pools.{uid}"),
+        type_: "Warning",
+        action: "Remove",
+        reason: "TooFewStorageHosts",
+        note,
+    };
     record(ctx, machine.object_ref(&()), event).await;
 }
 
 pub async fn joined(ctx: &Context, machine: &TalosMachine) {
-    let uid = machine.uid().unwrap_or_default();
-    let name = format!("ichor-joined.{uid}");
-    let note = "the machine received its configuration and joined the cluster";
-    let event = normal(name, "Join", "Joined", note);
+    let uid = machine.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-joined.{uid}"),
+        type_: "Normal",
+        action: "Join",
+        reason: "Joined",
+        note: "the machine received its configuration and joined the cluster",
+    };
     record(ctx, machine.object_ref(&()), event).await;
 }
 
@@ -128,13 +153,18 @@ pub async fn machine_warning(
     (action, reason): (&str, &str),
     note: &str,
 ) {
-    let uid = machine.uid().unwrap_or_default();
-    let name = format!(
-        "ichor-{}.{uid}.{}",
-        reason.to_lowercase(),
-        time::now().as_second()
-    );
-    let event = warning(name, action, reason, note);
+    let uid = machine.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!(
+            "ichor-{}.{uid}.{}",
+            reason.to_lowercase(),
+            time::now().as_second()
+        ),
+        type_: "Warning",
+        action,
+        reason,
+        note,
+    };
     record(ctx, machine.object_ref(&()), event).await;
 }
 
@@ -147,17 +177,21 @@ pub async fn pod_network_not_checked(ctx: &Context, machine: &TalosMachine, patc
     });
     let subject = stored.map_or_else(|| machine.object_ref(&()), |p| p.object_ref(&()));
     let key = Key::of(machine);
-    let name = format!(
-        "ichor-podnetwork.{}.{}.{}",
-        subject.uid.as_deref().unwrap_or_default(),
-        key.uid,
-        time::now().as_second()
-    );
-    let note = format!(
-        "the trial on {} does not check the pod network, because the machine was already unhealthy, or the agent had no connection between pods on that Node and another",
-        key.name
-    );
-    let event = warning(name, "Configure", "PodNetworkNotChecked", &note);
+    let event = NewEvent {
+        name: format!(
+            "ichor-podnetwork.{}.{}.{}",
+            subject.uid.as_deref().unwrap_or_default(),
+            key.uid,
+            time::now().as_second()
+        ),
+        type_: "Warning",
+        action: "Configure",
+        reason: "PodNetworkNotChecked",
+        note: &format!(
+            "the trial on {} does not check the pod network, because the machine was already unhealthy, or the agent had no connection between pods on that Node and another",
+            key.name
+        ),
+    };
     record(ctx, subject, event).await;
 }
 
@@ -168,40 +202,58 @@ pub async fn api_downtime(
     operation: &TalosOperation,
     note: &str,
 ) {
-    let uid = operation.uid().unwrap_or_default();
-    let name = format!("ichor-downtime.{uid}");
-    let action = operation.spec.operation().unwrap_or_default();
-    let event = warning(name, action, "APIDowntime", note);
+    let uid = operation.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-downtime.{uid}"),
+        type_: "Warning",
+        action: operation.spec.operation().unwrap_or_default(),
+        reason: "APIDowntime",
+        note,
+    };
     record(ctx, machine.object_ref(&()), event).await;
 }
 
 /// Records a failed backup, or a change of where backups go.
 pub async fn backup_warning(ctx: &Context, cluster: &TalosCluster, reason: &str, note: &str) {
-    let uid = cluster.uid().unwrap_or_default();
-    let name = format!("ichor-backup.{uid}.{}", time::now().as_microsecond());
-    let event = warning(name, "Backup", reason, note);
+    let uid = cluster.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-backup.{uid}.{}", time::now().as_microsecond()),
+        type_: "Warning",
+        action: "Backup",
+        reason,
+        note,
+    };
     record(ctx, cluster.object_ref(&()), event).await;
 }
 
 pub async fn override_reverted(ctx: &Context, cluster: &TalosCluster, note: &str) {
-    let uid = cluster.uid().unwrap_or_default();
-    let name = format!("ichor-reverted.{uid}.{}", time::now().as_microsecond());
-    let event = warning(name, "Sync", "OverrideReverted", note);
+    let uid = cluster.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-reverted.{uid}.{}", time::now().as_microsecond()),
+        type_: "Warning",
+        action: "Sync",
+        reason: "OverrideReverted",
+        note,
+    };
     record(ctx, cluster.object_ref(&()), event).await;
 }
 
 /// Names every deleted object, in as many Events as that takes.
 pub async fn backups_pruned(ctx: &Context, cluster: &TalosCluster, keys: &[String]) {
-    let uid = cluster.uid().unwrap_or_default();
+    let uid = cluster.metadata.uid.as_deref().unwrap_or_default();
     let longest = keys.iter().map(String::len).max().unwrap_or(0);
     let per_event = (ichor_api::common::NOTE - 64) / (longest + 2);
     for (index, keys) in keys.chunks(per_event.max(1)).enumerate() {
-        let name = format!(
-            "ichor-pruned.{uid}.{}.{index}",
-            time::now().as_microsecond()
-        );
-        let note = format!("deleted because of spec.backup.keep: {}", keys.join(", "));
-        let event = normal(name, "Backup", "BackupsPruned", &note);
+        let event = NewEvent {
+            name: format!(
+                "ichor-pruned.{uid}.{}.{index}",
+                time::now().as_microsecond()
+            ),
+            type_: "Normal",
+            action: "Backup",
+            reason: "BackupsPruned",
+            note: &format!("deleted because of spec.backup.keep: {}", keys.join(", ")),
+        };
         record(ctx, cluster.object_ref(&()), event).await;
     }
 }
@@ -211,54 +263,77 @@ pub async fn restore_hold(ctx: &Context, cluster: &TalosCluster, token: &str) {
     let Some(condition) = cluster.condition(RESTORED) else {
         return;
     };
-    let name = format!("ichor-restored.{token}");
-    let reason = condition.reason.as_str();
-    let event = warning(name, "Hold", reason, &condition.message);
+    let event = NewEvent {
+        name: format!("ichor-restored.{token}"),
+        type_: "Warning",
+        action: "Hold",
+        reason: condition.reason.as_str(),
+        note: &condition.message,
+    };
     record(ctx, cluster.object_ref(&()), event).await;
 }
 
 /// Warns that the agent changes nothing in the cluster.
 pub async fn unsupported_format(ctx: &Context, cluster: &TalosCluster, cause: &Unsupported) {
-    let uid = cluster.uid().unwrap_or_default();
-    let name = format!("ichor-format.{uid}.{}", cluster.format_version());
-    let note = cause.to_string();
-    let event = warning(name, "Migrate", "UnsupportedFormat", &note);
+    let uid = cluster.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-format.{uid}.{}", cluster.format_version()),
+        type_: "Warning",
+        action: "Migrate",
+        reason: "UnsupportedFormat",
+        note: &cause.to_string(),
+    };
     record(ctx, cluster.object_ref(&()), event).await;
 }
 
 /// Records a new reason of the `UpToDate` condition.
 pub async fn up_to_date(ctx: &Context, cluster: &TalosCluster, condition: &ichor_api::Condition) {
-    let uid = cluster.uid().unwrap_or_default();
-    let version = cluster.resource_version().unwrap_or_default();
-    let name = format!("ichor-upgrade.{uid}.{version}");
-    let of_type = if condition.reason.is_obstacle() {
-        warning
-    } else {
-        normal
+    let uid = cluster.metadata.uid.as_deref().unwrap_or_default();
+    let version = cluster
+        .metadata
+        .resource_version
+        .as_deref()
+        .unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-upgrade.{uid}.{version}"),
+        type_: if condition.reason.is_obstacle() {
+            "Warning"
+        } else {
+            "Normal"
+        },
+        action: "Upgrade",
+        reason: condition.reason.as_str(),
+        note: &condition.message,
     };
-    let reason = condition.reason.as_str();
-    let event = of_type(name, "Upgrade", reason, &condition.message);
     record(ctx, cluster.object_ref(&()), event).await;
 }
 
 /// Warns that the agent proceeds with an operation whose override waives safety rules.
 pub async fn override_used(ctx: &Context, operation: &TalosOperation, machine: &str) {
-    let uid = operation.uid().unwrap_or_default();
+    let uid = operation.metadata.uid.as_deref().unwrap_or_default();
     let action = operation.spec.operation().unwrap_or_default();
-    let name = format!("ichor-override-used.{uid}");
-    let note = format!(
-        "{action} of {machine} proceeds with an override, which waives the protection of the last worker and of a sole control plane"
-    );
-    let event = warning(name, action, "OverrideUsed", &note);
+    let event = NewEvent {
+        name: format!("ichor-override-used.{uid}"),
+        type_: "Warning",
+        action,
+        reason: "OverrideUsed",
+        note: &format!(
+            "{action} of {machine} proceeds with an override, which waives the protection of the last worker and of a sole control plane"
+        ),
+    };
     record(ctx, operation.object_ref(&()), event).await;
 }
 
 /// Records which machines a canceled rollout had finished.
 pub async fn rollout_canceled(ctx: &Context, operation: &TalosOperation, note: &str) {
-    let uid = operation.uid().unwrap_or_default();
-    let name = format!("ichor-canceled.{uid}");
-    let action = operation.spec.operation().unwrap_or_default();
-    let event = normal(name, action, "RolloutCanceled", note);
+    let uid = operation.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-canceled.{uid}"),
+        type_: "Normal",
+        action: operation.spec.operation().unwrap_or_default(),
+        reason: "RolloutCanceled",
+        note,
+    };
     record(ctx, operation.object_ref(&()), event).await;
 }
 
@@ -271,10 +346,14 @@ pub async fn rollout_warning(
     note: &str,
 ) {
     let reason = &reason.to_string();
-    let uid = operation.uid().unwrap_or_default();
-    let name = format!("ichor-{}.{uid}.{machine}", reason.to_lowercase());
-    let action = operation.spec.operation().unwrap_or_default();
-    let event = warning(name, action, reason, note);
+    let uid = operation.metadata.uid.as_deref().unwrap_or_default();
+    let event = NewEvent {
+        name: format!("ichor-{}.{uid}.{machine}", reason.to_lowercase()),
+        type_: "Warning",
+        action: operation.spec.operation().unwrap_or_default(),
+        reason,
+        note,
+    };
     record(ctx, operation.object_ref(&()), event).await;
 }
 
@@ -286,13 +365,21 @@ pub async fn operation_ended(
     phase: OperationPhase,
     message: &str,
 ) {
-    let uid = operation.uid().unwrap_or_default();
-    let name = format!("ichor-operation.{uid}.{}", machine.name_any());
-    let action = operation.spec.operation().unwrap_or_default();
-    let reason = format!("{action}{}", phase.as_str());
-    let is_expected = phase == OperationPhase::Complete || operation.is_being_deleted();
-    let of_type = if is_expected { normal } else { warning };
-    let event = of_type(name, action, &reason, message);
+    let uid = operation.metadata.uid.as_deref().unwrap_or_default();
+    let name = machine.metadata.name.as_deref().unwrap_or_default();
+    let word = operation.spec.operation().unwrap_or_default();
+    let well = phase == OperationPhase::Complete;
+    let event = NewEvent {
+        name: format!("ichor-operation.{uid}.{name}"),
+        type_: if well || operation.is_being_deleted() {
+            "Normal"
+        } else {
+            "Warning"
+        },
+        action: word,
+        reason: &format!("{word}{}", phase.as_str()),
+        note: message,
+    };
     record(ctx, machine.object_ref(&()), event).await;
 }
 
@@ -302,27 +389,14 @@ pub async fn ended(ctx: &Context, cluster: &TalosCluster, key: &Key) {
     let Some(removal) = removals.and_then(|all| all.iter().find(|r| r.uid == key.uid)) else {
         return;
     };
-    let name = format!("ichor-removalfinished.{}", key.uid);
-    let note = history::sentence(removal);
-    let event = normal(name, RemovalStep::Finish.as_str(), "RemovalFinished", &note);
-    record(ctx, cluster.object_ref(&()), event).await;
-}
-
-fn warning<'a>(name: String, action: &'a str, reason: &'a str, note: &'a str) -> NewEvent<'a> {
-    NewEvent {
-        name,
-        type_: "Warning",
-        action,
-        reason,
-        note,
-    }
-}
-
-fn normal<'a>(name: String, action: &'a str, reason: &'a str, note: &'a str) -> NewEvent<'a> {
-    NewEvent {
+    let event = NewEvent {
+        name: format!("ichor-removalfinished.{}", key.uid),
         type_: "Normal",
-        ..warning(name, action, reason, note)
-    }
+        action: RemovalStep::Finish.as_str(),
+        reason: "RemovalFinished",
+        note: &history::sentence(removal),
+    };
+    record(ctx, cluster.object_ref(&()), event).await;
 }
 
 async fn record(ctx: &Context, regarding: ObjectReference, event: NewEvent<'_>) {

@@ -61,6 +61,7 @@ pub async fn check(
                 passed.insert(name.clone());
             }
         }
+        // A blocker wins over a pull: `false` sorts first, and the first of equal keys is returned.
         let is_pulling = |why: &Obstacle| why.reason == Reason::PullingInstaller;
         if let Some(refusal) = refusals.into_iter().min_by_key(is_pulling) {
             return Err(refusal);

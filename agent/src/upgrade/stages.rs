@@ -1,14 +1,13 @@
 //! Connects the stages of an upgrade to the rollout that runs it.
 
-use std::collections::{HashMap, HashSet};
-use std::time::Duration;
+use std::collections::HashSet;
 
 use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosOperation};
-use ichor_fleet::patch::Patching;
 use tokio::sync::Mutex;
 
 use super::kubernetes::{self, AppliedManifests};
+use super::patches::PatchWaits;
 use super::prefetch::Prefetch;
 use super::{backup, history, preflight};
 use crate::engine::Outcome;
@@ -24,8 +23,7 @@ pub struct UpgradeStages {
     /// The machines that have passed a Talos upgrade's preflight. Each is checked again at its turn.
     preflighted: Mutex<HashSet<String>>,
     manifests: Mutex<Option<AppliedManifests>>,
-    /// Since when the upgrade has waited for each machine's patches.
-    patch_waits: Mutex<HashMap<String, Duration>>,
+    patch_waits: Mutex<PatchWaits>,
     prefetch: Mutex<Prefetch>,
 }
 
@@ -56,22 +54,10 @@ impl Stages for UpgradeStages {
         machine: &str,
         reads: Reads,
     ) -> Result<(), Obstacle> {
-        let watched = ctx.watched_in(cluster);
-        let all: Vec<_> = watched.iter().map(AsRef::as_ref).collect();
-        let patching = Patching {
-            cluster,
-            patches: &ctx.patches().unwrap_or_default(),
-            all: &all,
-            now: crate::runtime::time::now(),
-        };
-        // The wait is bounded, because patches that keep changing never settle, and a booting
-        // machine still receives them.
-        if let Some(wait) = patching.before_upgrade(operation, machine) {
-            let (mut since, now) = (self.patch_waits.lock().await, ctx.clock.now());
-            if now < *since.entry(machine.to_owned()).or_insert(now) + ctx.settings.return_wait {
-                return Err(Obstacle::from(&wait));
-            }
-        }
+        self.patch_waits
+            .lock()
+            .await
+            .check(ctx, cluster, operation, machine)?;
         backup::backup_gate(ctx, cluster, operation, machine, reads == Reads::Direct).await
     }
 

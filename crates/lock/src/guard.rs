@@ -314,6 +314,14 @@ impl DisruptiveLock {
         self.hold.lost()
     }
 
+    /// Renews the Lease now, in addition to the background renewals.
+    ///
+    /// # Errors
+    /// [`RenewError`]: the lock is lost, or this renewal failed.
+    pub async fn renew(&mut self) -> Result<(), RenewError> {
+        self.hold.renew(None).await.map(|_| ())
+    }
+
     /// Releases the lock by removing the holder and this operation's step from the Lease.
     ///
     /// A Lease that another holder has acquired is left unchanged.
@@ -353,11 +361,8 @@ impl DisruptiveLock {
         &self.hold.process.durations
     }
 
-    pub(crate) async fn renew_for(
-        &mut self,
-        step: Option<&StepNote>,
-    ) -> Result<Duration, RenewError> {
-        self.hold.renew(step).await
+    pub(crate) async fn renew_for(&mut self, step: &StepNote) -> Result<Duration, RenewError> {
+        self.hold.renew(Some(step)).await
     }
 }
 

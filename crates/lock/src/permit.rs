@@ -158,19 +158,16 @@ impl DisruptiveLock {
             step: step.to_owned(),
             details: note.clone(),
         };
-        let renewed_at = self
-            .renew_for(Some(&note))
-            .await
-            .map_err(|error| match error {
-                RenewError::Lost(lost) => PermitError::Lost {
-                    step: step.to_owned(),
-                    lost,
-                },
-                RenewError::Store(source) => PermitError::Store {
-                    step: step.to_owned(),
-                    source,
-                },
-            })?;
+        let renewed_at = self.renew_for(&note).await.map_err(|error| match error {
+            RenewError::Lost(lost) => PermitError::Lost {
+                step: step.to_owned(),
+                lost,
+            },
+            RenewError::Store(source) => PermitError::Store {
+                step: step.to_owned(),
+                source,
+            },
+        })?;
         // The renewal may have been slow.
         in_time(self.now(), self)?;
         Ok(Permit {

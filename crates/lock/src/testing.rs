@@ -10,13 +10,6 @@ pub use clock::ManualClock;
 pub use store::{Fault, MemoryStore};
 pub use view::{Asked, ScriptedView};
 
-impl crate::DisruptiveLock {
-    /// Renews the Lease now, in addition to the background renewals.
-    pub async fn renew(&mut self) -> Result<(), crate::RenewError> {
-        self.renew_for(None).await.map(drop)
-    }
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

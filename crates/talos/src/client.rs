@@ -662,8 +662,12 @@ impl TalosClient {
         all.map(|found| self.decode(kind, Some(found))).collect()
     }
 
-    /// The platform, and whether it supplies a configuration after the machine is wiped. `version`
-    /// must have been read on this connection.
+    /// The platform, and whether it supplies a configuration after the machine is wiped.
+    pub async fn platform(&self) -> Result<Platform, CallError> {
+        self.platform_of(&self.version().await?).await
+    }
+
+    /// Like [`Self::platform`], given the `version` that was read on this connection.
     pub async fn platform_of(&self, version: &Version) -> Result<Platform, CallError> {
         let coordinates = ("runtime", "KernelCmdlines.runtime.talos.dev", "cmdline");
         // Versions without this resource return an error, which leaves only the platform to go by.

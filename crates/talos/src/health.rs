@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::proto::machine::LogsRequest;
 use crate::{CallError, TalosClient};
@@ -46,12 +47,11 @@ impl TalosClient {
     /// An address that the kubelet still uses although `nodeIP` excludes it. Talos keeps the previous
     /// address when the setting matches none.
     pub async fn stale_node_ip(&self) -> Result<Option<IpAddr>, CallError> {
-        let (mut filters, mut current) = tokio::try_join!(
-            self.yaml_specs::<NodeIpFilter>("k8s", "NodeIPConfigs.kubernetes.talos.dev"),
-            self.yaml_specs::<NodeIp>("k8s", "NodeIPs.kubernetes.talos.dev")
+        let (filter, current) = tokio::try_join!(
+            self.kubelet_resource::<NodeIpFilter>("NodeIPConfigs.kubernetes.talos.dev"),
+            self.kubelet_resource::<NodeIp>("NodeIPs.kubernetes.talos.dev")
         )?;
-        let both = filters.pop().zip(current.pop());
-        Ok(both.and_then(|(filter, current)| {
+        Ok(filter.zip(current).and_then(|(filter, current)| {
             let mut addresses = current.addresses.iter().filter_map(|a| a.parse().ok());
             addresses.find(|address| !filter.selects(*address))
         }))
@@ -68,6 +68,22 @@ impl TalosClient {
         let call = machine.logs(request);
         let log = self.read_bytes("Logs", LOG_BYTES, call).await?;
         Ok(failing(&String::from_utf8_lossy(&log)))
+    }
+
+    async fn kubelet_resource<T: DeserializeOwned>(
+        &self,
+        kind: &str,
+    ) -> Result<Option<T>, CallError> {
+        let spec = self
+            .list("k8s", kind)
+            .await?
+            .pop()
+            .and_then(|found| found.spec);
+        spec.map(|spec| {
+            serde_saphyr::from_str(&spec.yaml_spec)
+                .map_err(|error| self.odd(kind, &error.to_string()))
+        })
+        .transpose()
     }
 }
 

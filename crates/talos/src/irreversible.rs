@@ -388,6 +388,20 @@ impl TalosClient {
         Ok(theirs)
     }
 
+    /// Bootstraps the cluster's etcd on this node. Calling it on two nodes creates two clusters.
+    pub async fn bootstrap(&self, permit: Permit<'_>, deadline: Duration) -> Result<(), CallError> {
+        let mut machine = self.machine();
+        let message = machine::BootstrapRequest::default();
+        self.once(
+            permit,
+            (Kind::Works, "Bootstrap"),
+            deadline,
+            message,
+            async |request| machine.bootstrap(request).await.map(drop),
+        )
+        .await
+    }
+
     async fn apply(
         &self,
         permit: Permit<'_>,

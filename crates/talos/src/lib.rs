@@ -22,7 +22,6 @@ pub mod maintenance;
 pub mod model;
 pub mod proto;
 pub mod recovery;
-mod testing;
 mod transport;
 
 pub use client::{ClientOptions, TalosClient};

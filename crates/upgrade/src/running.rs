@@ -20,9 +20,13 @@ pub fn kubernetes(machine: &TalosMachine) -> Result<(Version, Version), Obstacle
     let kubelet = status
         .and_then(|s| parse(s.kubernetes_version.as_deref()))
         .ok_or_else(|| unreported(machine, "its Kubernetes version"))?;
-    let server = status.and_then(|s| parse(s.api_server_version.as_deref()));
-    let server = server.unwrap_or_else(|| kubelet.clone());
-    Ok((kubelet.clone().min(server.clone()), kubelet.max(server)))
+    Ok(
+        match status.and_then(|s| parse(s.api_server_version.as_deref())) {
+            Some(server) if server < kubelet => (server, kubelet),
+            Some(server) => (kubelet, server),
+            None => (kubelet.clone(), kubelet),
+        },
+    )
 }
 
 /// The lowest version of `component` that the machine is known to run.

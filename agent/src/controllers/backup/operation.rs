@@ -34,25 +34,34 @@ pub(crate) async fn run(
         return Ok(Some(delay));
     }
     let mut delay = ctx.settings.retry;
-    let (phase, reason, message, backup) = match attempt(ctx, state, operation).await? {
+    match attempt(ctx, state, operation).await? {
         Some(Outcome::Taken { backup, .. }) => {
             let message = format!("verified and stored as {}", backup.key);
-            (Phase::Complete, Reason::Verified, message, Some(backup))
+            report(
+                ctx,
+                operation,
+                Phase::Complete,
+                Reason::Verified,
+                &message,
+                Some(backup),
+            )
+            .await?;
         }
         Some(Outcome::Failed(failure)) => {
             delay = retries.fail(ctx);
             let (reason, cause, count) = (failure.reason(), failure.cause(), retries.failures);
-            if count >= ATTEMPTS || reason == Reason::BackupNotConfigured {
-                (Phase::Failed, reason, cause, None)
+            let (phase, message) = if count >= ATTEMPTS || reason == Reason::BackupNotConfigured {
+                (Phase::Failed, cause)
             } else {
-                let message =
-                    format!("attempt {count} of {ATTEMPTS} failed, retrying in {delay:?}: {cause}");
-                (Phase::Pending, reason, message, None)
-            }
+                (
+                    Phase::Pending,
+                    format!("attempt {count} of {ATTEMPTS} failed, retrying in {delay:?}: {cause}"),
+                )
+            };
+            report(ctx, operation, phase, reason, &message, None).await?;
         }
-        Some(Outcome::Listed(_)) | None => return Ok(Some(delay)),
-    };
-    report(ctx, operation, phase, reason, &message, backup).await?;
+        Some(Outcome::Listed(_)) | None => {}
+    }
     Ok(Some(delay))
 }
 
@@ -71,9 +80,16 @@ async fn attempt(
     let Some(cluster) = reread(&ctx.reader, &cluster).await? else {
         return Ok(Some(Outcome::Failed(Failure::NotConfigured)));
     };
-    let (phase, reason) = (Phase::Running, Reason::BackingUp);
-    let message = "taking, verifying and uploading a snapshot";
-    if !report(ctx, operation, phase, reason, message, None).await? {
+    if !report(
+        ctx,
+        operation,
+        Phase::Running,
+        Reason::BackingUp,
+        "taking, verifying and uploading a snapshot",
+        None,
+    )
+    .await?
+    {
         return Ok(None);
     }
     let machine = operation

@@ -28,10 +28,9 @@ pub fn not_joined(reason: NotJoinedReason, message: &str) -> Joined {
 }
 
 /// The result of probing a machine, before it is written to status.
-#[derive(Default)]
 pub struct Found {
     pub ready: bool,
-    pub reason: Reason,
+    pub reason: MachineReadyReason,
     pub message: String,
     pub joined: Option<Joined>,
     pub identity: Option<MachineIdentity>,
@@ -64,9 +63,27 @@ pub struct Found {
 impl Found {
     pub fn not_ready(reason: MachineReadyReason, message: impl Into<String>) -> Self {
         Self {
-            reason: reason.into(),
+            ready: false,
+            reason,
             message: message.into(),
-            ..Self::default()
+            joined: None,
+            identity: None,
+            elsewhere: None,
+            unexpected_uuid: None,
+            talos_version: None,
+            kubernetes_version: None,
+            api_server_version: None,
+            api_server: None,
+            awaits_services: None,
+            lacks_admin: false,
+            maintenance: None,
+            platform: None,
+            powers_off: None,
+            system: None,
+            directories: None,
+            node_ready: None,
+            schedulable: None,
+            control_plane: None,
         }
     }
 

@@ -182,7 +182,7 @@ async fn identified(
     };
     Ok(Found {
         ready: is_ready,
-        reason: reason.into(),
+        reason,
         message,
         joined,
         identity: Some(identity),
@@ -201,7 +201,10 @@ async fn identified(
         powers_off: source.ok().map(|platform| may_reconfigure(&platform)),
         node_ready,
         control_plane,
-        ..Found::default()
+        elsewhere: None,
+        unexpected_uuid: None,
+        maintenance: None,
+        directories: None,
     })
 }
 

@@ -8,10 +8,11 @@ use ichor_api::TalosMachine;
 use ichor_api::conditions::{BlockedReason, IntentStep};
 use ichor_api::machine::{Intent, TalosMachineStatus};
 use ichor_lock::Permit;
-use ichor_talos::{ApplyMode, CallError, TalosClient};
+use ichor_talos::{ApplyMode, CallError};
 
 use super::decide::{Step, next};
 use super::execute::UpgradeComponents;
+use super::inspect::Inspection;
 use super::observe::{Observed, observe};
 use super::state::State;
 use crate::engine::clearance::Clearance;
@@ -24,8 +25,8 @@ use crate::runtime::errors::without_configuration;
 impl Request for UpgradeComponents<'_> {
     type State = State;
     type Observed = Observed;
-    /// The connection, and the current and the new configuration.
-    type Ready = (TalosClient, String, String);
+    /// The machine, and its new configuration.
+    type Ready = (Inspection, String);
     /// The configuration that was sent and a concurrent one that it overwrote, if any.
     type Response = Option<(String, String)>;
 
@@ -69,7 +70,7 @@ impl Request for UpgradeComponents<'_> {
             next(&now.facts),
             now.inspection.take().zip(now.edited.take()),
         ) {
-            (Step::Send, Some((found, new))) => Ok((found.talos, found.configuration, new)),
+            (Step::Send, Some(ready)) => Ok(ready),
             (step, _) => Err(Unsent::Changed(format!("the next step is now {step:?}"))),
         };
         Ok((now, ready))
@@ -84,12 +85,22 @@ impl Request for UpgradeComponents<'_> {
     }
 
     async fn call(
-        (client, base, new): Self::Ready,
+        (machine, new): Self::Ready,
         permit: Permit<'_>,
         timeout: Duration,
     ) -> Result<Self::Response, CallError> {
-        let result = client.reconfigure(permit, &base, &new, ApplyMode::Now, timeout);
-        let overwritten = result.await.map_err(without_configuration)?;
-        Ok(overwritten.map(|theirs| (new, theirs)))
+        let result = machine
+            .talos
+            .reconfigure(
+                permit,
+                &machine.configuration,
+                &new,
+                ApplyMode::Now,
+                timeout,
+            )
+            .await;
+        Ok(result
+            .map_err(without_configuration)?
+            .map(|theirs| (new, theirs)))
     }
 }

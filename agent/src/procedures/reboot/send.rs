@@ -83,11 +83,11 @@ impl Request for EndBoot {
         timeout: Duration,
     ) -> Result<(), CallError> {
         if request.action == NodeAction::Shutdown {
-            client.shutdown(permit, timeout).await.map(drop)
+            client.shutdown(permit, timeout).await
         } else if request.mode == Some(RebootMode::PowerCycle) {
-            client.power_cycle(permit, timeout).await.map(drop)
+            client.power_cycle(permit, timeout).await
         } else {
-            client.reboot(permit, timeout).await.map(drop)
+            client.reboot(permit, timeout).await
         }
     }
 }

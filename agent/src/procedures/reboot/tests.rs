@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ichor_api::conditions::{BlockedReason, IntentStep};
 use ichor_api::operation::OperationPhase;
+use ichor_api::reason::Reason;
 use ichor_rules::{Check, Rule};
 use ichor_talos::Stage;
 
@@ -28,6 +29,13 @@ fn at(stage: Stage) -> Seen {
         stage: stage.to_string(),
         ..Answer::default()
     }))
+}
+
+fn pause_reason(step: &Step) -> Option<Reason> {
+    match step {
+        Step::Pause(cause) => Some(cause.reason),
+        _ => None,
+    }
 }
 
 /// A healthy, drained machine, with the lock held.
@@ -140,7 +148,7 @@ fn only_an_unblocked_operation_takes_the_lock() {
         waited: 60 * MINUTE,
         ..refused
     };
-    assert!(matches!(next(&late), Step::Pause(..)));
+    assert_eq!(pause_reason(&next(&late)), Some(Reason::EtcdUnhealthy));
 }
 
 #[test]
@@ -197,7 +205,8 @@ fn reboot_completes_when_node_and_member_are_healthy_in_a_new_boot() {
         // If the machine never rebooted, the operation fails and uncordons the Node.
         let failed = ends(&step) == Some((OperationPhase::Failed, true));
         assert_eq!(failed, same_boot, "{step:?}");
-        assert_eq!(matches!(step, Step::Pause(..)), !same_boot, "{step:?}");
+        let reason = (!same_boot).then_some(Reason::NodeUnreachable);
+        assert_eq!(pause_reason(&step), reason, "{step:?}");
         // A paused operation still completes automatically.
         s.paused = true;
         s.seen = answers("boot-2");
@@ -297,7 +306,7 @@ fn permanently_blocked_drain_pauses_the_operation() {
     };
     assert_eq!(next(&s), Step::Drain);
     s.waited = 60 * MINUTE;
-    assert!(matches!(next(&s), Step::Pause(..)));
+    assert_eq!(pause_reason(&next(&s)), Some(Reason::DrainFailed));
 }
 
 #[test]

@@ -63,8 +63,13 @@ fn settle_leave(s: &Snapshot, intent: &IntentFacts) -> Step {
     // A call to the target cannot outlive the boot that it was sent to. A removal by ID runs on
     // another control plane, so another pod's late call still takes effect after a reboot.
     let died_with_its_boot = intent.call == IntentStep::LeaveEtcd
-        && matches!((s.target.answer(), &intent.boot_id), (Some(answer), Some(boot))
-            if same_machine(s, answer) && *boot != answer.boot_id);
+        && match &s.target {
+            TargetFact::Answers(answer) if same_machine(s, answer) => intent
+                .boot_id
+                .as_ref()
+                .is_some_and(|boot| *boot != answer.boot_id),
+            _ => false,
+        };
     if intent.accepted && !intent.settle_due {
         return Step::Wait {
             step: RemovalStep::LeaveEtcd,

@@ -7,6 +7,7 @@ use ichor_agent::reboot::decide::{Limits, Seen, Snapshot, Step, next};
 use ichor_agent::remove::facts::{Answer, DrainFact, IntentFacts};
 use ichor_api::conditions::IntentStep;
 use ichor_api::operation::OperationPhase;
+use ichor_api::reason::Reason;
 use ichor_rollout::{Fleet, Health, Hold, Machine, State};
 
 use super::world::{
@@ -173,7 +174,9 @@ impl Rollout {
                 }
             }
             Step::Blocked(..) => node.entry = Entry::Pending,
-            Step::Pause(..) => world.hold = Some(Hold::Failed),
+            Step::Pause(cause) if cause.reason == Reason::NodeUnreachable => {
+                world.hold = Some(Hold::Failed);
+            }
             Step::AcquireLock | Step::Wait(..) | Step::AwaitStaticPods(..) => {
                 let is_wanted =
                     || node.entry == Entry::Pending || self.schedule(world).keeps_lock();
@@ -209,7 +212,8 @@ impl Rollout {
             | Step::AwaitStorage(_)
             | Step::Install(_)
             | Step::AwaitDaemonSets(..)
-            | Step::UncordonWhilePaused) => {
+            | Step::UncordonWhilePaused
+            | Step::Pause(_)) => {
                 unreachable!("{step:?} is not modeled")
             }
         }
