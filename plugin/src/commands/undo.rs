@@ -90,8 +90,14 @@ pub async fn run(session: &Session, args: &UndoArgs, io: &mut Io<'_>) -> Result<
         let mut record = audit::record(session, "undo", kind, name).await;
         record.notice = Some(done.notice.clone());
         if let Some(written) = done.written.clone() {
-            (record.pull_request, record.gitops) = (written.pull_request, written.gitops);
-            record.notice = written.notice.or(record.notice);
+            record = AuditRecord {
+                actor: record.actor,
+                action: record.action,
+                object: record.object,
+                time: record.time,
+                notice: written.notice.or(record.notice),
+                ..written
+            };
         }
         record.notice.take_if(|text| text.is_empty());
         let operations = done.operations.iter();

@@ -97,12 +97,11 @@ pub(super) async fn running(
                 .await
                 .map_err(|e| unknown(&e))?
                 .pop();
-            let (spec, status) = match mirror {
-                Some(pod) => (pod.spec, pod.status),
-                None => {
-                    let status = machine.talos.static_pod_status(&name).await;
-                    (None, status.map_err(|e| unknown(&e))?)
-                }
+            let (spec, status) = if let Some(pod) = mirror {
+                (pod.spec, pod.status)
+            } else {
+                let status = machine.talos.static_pod_status(&name).await;
+                (None, status.map_err(|e| unknown(&e))?)
             };
             let status = status.unwrap_or_default();
             let container = status.container_statuses.iter().flatten().next();
