@@ -7,6 +7,7 @@ pub mod errors;
 pub mod event;
 pub mod json;
 pub mod kubevirt;
+pub mod page;
 pub mod reader;
 
 use std::fmt::Debug;

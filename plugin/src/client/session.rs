@@ -10,6 +10,7 @@ use ichor_api::TalosCluster;
 use ichor_api::names::{self, OVERRIDE_RECEIPT};
 use ichor_diagnosis::Given;
 use ichor_diagnosis::age::Clock;
+use ichor_k8s::page::Page;
 use ichor_k8s::{DirectReader, Namespaced, Object};
 use ichor_text::shell::Command;
 use ichor_upgrade::Version;
@@ -17,10 +18,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::client::Body;
-use kube::core::ListMeta;
 use kube::{Client, Resource};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tower::BoxError;
 
@@ -101,15 +101,6 @@ pub struct Session {
     /// Whether a person can answer a prompt, such as that of Git's credential helper.
     pub(crate) interactive: bool,
     journal: Arc<Mutex<Journal>>,
-}
-
-/// A page of a list. Items are decoded once, directly from the response.
-#[derive(Deserialize)]
-#[serde(bound = "T: DeserializeOwned")]
-struct Page<T> {
-    metadata: ListMeta,
-    #[serde(default = "Vec::new")]
-    items: Vec<T>,
 }
 
 impl Session {
@@ -237,9 +228,9 @@ impl Session {
         let mut next = String::new();
         loop {
             let url = format!("{path}?limit={PAGE}{query}{next}");
-            let page: Page<D> = self.fetch("list", &url).await?;
-            items.extend(page.items.into_iter().filter_map(&mut keep));
-            match page.metadata.continue_.filter(|token| !token.is_empty()) {
+            let page: Page = self.fetch("list", &url).await?;
+            let token = page.decode(|item| items.extend(keep(item)));
+            match token.map_err(|source| Error::api(Request::of_path("list", &url), source))? {
                 Some(token) => next = format!("&continue={}", encode(&token)),
                 None => return Ok(items),
             }

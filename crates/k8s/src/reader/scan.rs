@@ -1,11 +1,12 @@
 //! Reads lists whose size other people control, such as pods and volumes, one small page at a time.
 
 use futures::FutureExt as _;
-use kube::api::{ListParams, ObjectList};
+use kube::api::ListParams;
 use kube::core::Request;
 
 use super::{DirectReader, ReadError};
 use crate::Object;
+use crate::page::Page;
 
 /// A decoded pod takes about 60 kB.
 pub const SMALL_PAGE: u32 = 100;
@@ -27,14 +28,13 @@ impl DirectReader {
             let request = Request::new(K::url_path(&(), namespace)).list(&params);
             let read = async {
                 let request = request.map_err(kube::Error::BuildRequest)?;
-                self.client.request::<ObjectList<K>>(request).await
+                let page: Page = self.client.request(request).await?;
+                page.decode(|mut object: K| {
+                    object.meta_mut().managed_fields = None;
+                    visit(object);
+                })
             };
-            let page = self.bounded(what.clone(), read.boxed()).await?;
-            for mut object in page.items {
-                object.meta_mut().managed_fields = None;
-                visit(object);
-            }
-            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+            params.continue_token = self.bounded(what.clone(), read.boxed()).await?;
             if params.continue_token.is_none() {
                 return Ok(());
             }
