@@ -12,6 +12,8 @@ use serde_json::value::RawValue;
 pub struct Page {
     #[serde(default)]
     metadata: ListMeta,
+    /// May be null, but not absent: another kind of response must not count as an empty list.
+    #[serde(deserialize_with = "Option::deserialize")]
     items: Option<Vec<Box<RawValue>>>,
 }
 
@@ -46,12 +48,20 @@ mod tests {
     }
 
     #[test]
+    fn a_response_without_items_is_not_a_list() {
+        serde_json::from_str::<Page>(r#"{"metadata": {}}"#).unwrap_err();
+    }
+
+    #[test]
     fn only_a_token_with_text_continues_the_list() {
         let next = |text| decode(text).1.unwrap();
         assert_eq!(
             next(r#"{"metadata": {"continue": ""}, "items": null}"#),
             None
         );
-        assert_eq!(next(r#"{"metadata": {"continue": "a"}}"#).unwrap(), "a");
+        assert_eq!(
+            next(r#"{"metadata": {"continue": "a"}, "items": []}"#).unwrap(),
+            "a"
+        );
     }
 }
