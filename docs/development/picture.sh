@@ -4,12 +4,9 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
 if [ "${1:-}" = session ]; then
-  for line in 'kubectl ichor upgrade -w' 'kubectl get talosclusters'; do
-    printf '\e[1m$ %s\e[0m\n' "$line"
-    sleep 1
-    $line
-    echo
-  done
+  printf '\e[2m# Simulated machines\e[0m\n\e[1m$ kubectl ichor upgrade -w\e[0m\n'
+  sleep 1
+  kubectl ichor upgrade -w
   sleep 1
   exit
 fi
@@ -29,4 +26,7 @@ kubectl patch tcl demo --type merge -p '{"spec":{"talos":{"version":"v1.14.1"},"
 # The recording ends when its input does, so keep that open.
 mkfifo "$state/keys"
 exec 3<>"$state/keys"
-TERM=xterm "$state/venv/bin/termtosvg" ../upgrade.svg -c './picture.sh session' -g 110x16 -M 300 -D 5000 -t gjm8 <&3
+TERM=xterm "$state/venv/bin/termtosvg" record "$state/cast" -c './picture.sh session' -g 110x16 <&3
+# Viewers without animation show the first frame, so the command must be there from the start.
+sed -i '2s/^\[[^,]*,/[0,/' "$state/cast"
+"$state/venv/bin/termtosvg" render "$state/cast" ../upgrade.svg -M 300 -D 5000 -t gjm8
