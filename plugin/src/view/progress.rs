@@ -286,7 +286,7 @@ fn table(progress: &Progress<'_>, has_all_rows: bool, clock: Clock) -> Table {
             (Some(entry), _) => entry.message.clone(),
             _ if step.is_done() => {
                 let last = row.iter().filter(|own| !matches!(own.work, Work::Kubernetes(step) if step != KubernetesStep::Kubelet));
-                last.map(|own| title(own) + &took(own)).join(", ")
+                last.map(|part| title(part) + &took(part)).join(", ")
             }
             (None, Some(done)) => format!("{} done; next: {}", title(done), title(step)),
             (None, None) => format!("next: {}", title(step)),

@@ -32,7 +32,7 @@ impl<'a> Facts<'a> {
         let reverted = target.filter(|target| *target < to);
         let last = attempts.last().map(|own| &own.id);
         let newest_first = self.changes.iter().rev();
-        let mut since = newest_first.take_while(|own| Some(&own.id) != last);
+        let mut since = newest_first.take_while(|change| Some(&change.id) != last);
         let later = since.clone().find(|later| {
             component(later) == Some(Kubernetes)
                 && later.from != later.to
@@ -54,10 +54,10 @@ impl<'a> Facts<'a> {
             return Err(Refusal::KubernetesMinor);
         }
         // The status of a machine has no version of its controllers, and lags behind a restart.
-        let is_returned = since.any(|own| {
-            own.type_ == ChangeType::KubernetesUpgrade
-                && own.result == Some(ChangeResult::Complete)
-                && parse(own.to.as_deref()).is_some_and(|reached| reached <= version)
+        let is_returned = since.any(|change| {
+            change.type_ == ChangeType::KubernetesUpgrade
+                && change.result == Some(ChangeResult::Complete)
+                && parse(change.to.as_deref()).is_some_and(|reached| reached <= version)
         });
         let is_needed = has_begun && (!is_returned || highest.as_ref() > Some(&version));
         let mut part = self.return_kubernetes(version, is_needed);

@@ -132,7 +132,7 @@ impl<'a> Facts<'a> {
         let version = reverted.unwrap_or(from);
         let undone = self
             .upgrades(Talos)
-            .filter(|own| parse(own.to.as_deref()).as_ref() > Some(&version));
+            .filter(|change| parse(change.to.as_deref()).as_ref() > Some(&version));
         let since = undone
             .chain([first])
             .map(|own| &own.started_at)

@@ -46,7 +46,7 @@ fn deleted_patch(machines: &[TalosMachine], name: &str) -> String {
     let has_it = |machine: &&TalosMachine| {
         on_record(machine)
             .iter()
-            .any(|own| own.patch.is_empty() || is_from_patch(own, name))
+            .any(|entry| entry.patch.is_empty() || is_from_patch(entry, name))
     };
     match machines.iter().filter(has_it).count() {
         0 => "Removed".to_owned(),
