@@ -1,8 +1,8 @@
-//! Draws a timeline as SVG.
+//! Draws what clients notice of a timeline as SVG. The transcript has the other lanes.
 
 use std::collections::BTreeMap;
 
-use super::timeline::{DOWN, IDLE, Lane, Span, UP};
+use super::timeline::{DOWN, Lane, Span, UP};
 
 const LEFT: f64 = 170.0;
 const WIDTH: f64 = 760.0;
@@ -18,16 +18,21 @@ const COLORS: [(&str, &str); 8] = [
     ("kubelet", "#2aa198"),
 ];
 
-fn title(lane: Lane) -> String {
+const ROWS: [&str; 4] = [
+    "Work on the machines",
+    "Kubernetes API",
+    "DNS",
+    "PostgreSQL writes",
+];
+
+/// The index in `ROWS`. The lanes of all Nodes share a row, so a failure on any Node shows.
+fn row(lane: Lane) -> Option<u8> {
     match lane {
-        Lane::Machine(node) => format!("Work on cp-{node}"),
-        Lane::Holder => "Holder of the virtual IP".to_owned(),
-        Lane::ApiServer(node) => format!("API server on cp-{node}"),
-        Lane::VirtualIp => "API at the virtual IP".to_owned(),
-        Lane::Dns(node) => format!("DNS from cp-{node}"),
-        Lane::Service(node) => format!("Service from cp-{node}"),
-        Lane::Database => "PostgreSQL writes".to_owned(),
-        Lane::Primary => "PostgreSQL primary".to_owned(),
+        Lane::Machine(_) => Some(0),
+        Lane::VirtualIp => Some(1),
+        Lane::Dns(_) => Some(2),
+        Lane::Database => Some(3),
+        Lane::Holder | Lane::ApiServer(_) | Lane::Service(_) | Lane::Primary => None,
     }
 }
 
@@ -49,20 +54,27 @@ pub fn draw(lanes: &BTreeMap<Lane, Vec<Span>>) -> String {
         .map(|span| span.to)
         .fold(1.0, f64::max);
     let x = |seconds: f64| LEFT + seconds / end * WIDTH;
-    let (mut parts, mut y) = (Vec::new(), 10.0);
-    for (lane, spans) in lanes {
-        parts.push(label(8.0, y, &title(*lane)));
-        for span in spans.iter().filter(|span| span.state != IDLE) {
-            let (left, width) = (x(span.from), x(span.to) - x(span.from));
-            if let Some((_, color)) = COLORS.iter().find(|(state, _)| *state == span.state) {
-                parts.push(bar(left, y, width, color));
-            } else {
-                parts.push(bar(left, y, width - 1.5, "#e0e0e0"));
-                parts.extend((width > 32.0).then(|| label(left + 3.0, y, &span.state)));
+    let top = |row: u8| 10.0 + ROW * f64::from(row);
+    let titles = ROWS.into_iter().zip(0..);
+    let mut parts: Vec<_> = titles
+        .map(|(title, row)| label(8.0, top(row), title))
+        .collect();
+    let mut legend = Vec::new();
+    // `UP` is the first color, so it covers no failure.
+    for (state, color) in COLORS {
+        let before = parts.len();
+        for (lane, spans) in lanes {
+            let Some(row) = row(*lane) else { continue };
+            for span in spans.iter().filter(|span| span.state == state) {
+                let (left, right) = (x(span.from), x(span.to));
+                parts.push(bar(left, top(row), right - left, color));
             }
         }
-        y += ROW;
+        if parts.len() > before {
+            legend.push((state, color));
+        }
     }
+    let mut y = top(4);
     for minute in (0..60)
         .step_by(2)
         .map(f64::from)
@@ -74,7 +86,7 @@ pub fn draw(lanes: &BTreeMap<Lane, Vec<Span>>) -> String {
         ]);
     }
     y += 1.5 * ROW;
-    for ((state, color), at) in COLORS.into_iter().zip(0_u8..) {
+    for ((state, color), at) in legend.into_iter().zip(0_u8..) {
         let left = LEFT + 97.0 * f64::from(at);
         parts.extend([bar(left, y, 14.0, color), label(left + 18.0, y, state)]);
     }
