@@ -1,4 +1,4 @@
-//! Generates `docs/reference/api.md`, and checks that the manual lists every reason and annotation.
+//! Generates `docs/reference/api.md` and `api-status.md`, and checks that the manual lists every reason and annotation.
 
 use std::fmt::{self, Write as _};
 use std::fs;
@@ -6,14 +6,23 @@ use std::fs;
 use crate::repository;
 use crate::schema::{Field, current, fields, type_name};
 
-const HEADER: &str = "\
-<!-- Generated from crates/api/src. Run `UPDATE=1 cargo test -p ichor-api --test crds`. -->
+const SPEC_HEADER: &str = "\
+<!-- Generated from crates/api/src by `make generate`. -->
 
-# API reference
+# Spec fields
 
 All resources are namespaced and belong to `ichor.maesh.dev/v1alpha1`. `kubectl explain` prints the
-same descriptions. See also [conditions](conditions.md) and
-[labels and annotations](resources.md). A required field is required only if its parent is set.
+same descriptions. A required field is required only if its parent is set. See also the
+[status fields](api-status.md), and [labels and annotations](resources.md).
+
+";
+
+const STATUS_HEADER: &str = "\
+<!-- Generated from crates/api/src by `make generate`. -->
+
+# Status fields
+
+The agent writes these fields. See also [conditions](conditions.md) and the [spec fields](api.md).
 
 ";
 
@@ -56,25 +65,29 @@ fn row(page: &mut String, path: &str, field: &Field<'_>) -> fmt::Result {
     writeln!(page, " |")
 }
 
-fn render() -> Result<String, fmt::Error> {
-    let (mut page, schemas) = (HEADER.to_owned(), current());
+/// The page for `part`, which is `spec` or `status`.
+fn render(header: &str, part: &str) -> Result<String, fmt::Error> {
+    let (mut page, schemas) = (header.to_owned(), current());
     for kind in schemas.keys() {
-        writeln!(page, "- [{kind}](#{})", kind.to_lowercase())?;
+        writeln!(page, "- [{kind}](#{}-{part})", kind.to_lowercase())?;
     }
     for (kind, schema) in &schemas {
-        writeln!(page, "\n## {kind}\n\n{}", description(schema))?;
-        let mut rows: Vec<_> = fields(schema).into_iter().collect();
+        let (about, all) = (description(schema), fields(schema));
+        let about_part = description(all[part].schema);
+        writeln!(page, "\n## {kind} {part}\n\n{about} {about_part}\n")?;
+        writeln!(page, "| Field | Type | Description |\n|---|---|---|")?;
+        let prefix = format!("{part}.");
+        let mut rows: Vec<_> = all.into_iter().collect();
+        rows.retain(|(path, _)| path.starts_with(&prefix));
         rows.sort_by_key(|(path, _)| path.replace("[]", ""));
+        // Nobody may set the parts of a deprecated field, so only the field has a row.
+        let mut deprecated = Vec::new();
         for (path, field) in rows {
-            if path.contains('.') {
+            if !deprecated.iter().any(|parent| path.starts_with(parent)) {
                 row(&mut page, &path, &field)?;
-            } else {
-                writeln!(
-                    page,
-                    "\n### {kind} {path}\n\n{}\n",
-                    description(field.schema)
-                )?;
-                writeln!(page, "| Field | Type | Description |\n|---|---|---|")?;
+            }
+            if description(field.schema).starts_with("Deprecated:") {
+                deprecated.push(format!("{path}."));
             }
         }
     }
@@ -83,17 +96,19 @@ fn render() -> Result<String, fmt::Error> {
 
 #[test]
 fn the_api_reference_is_current() {
-    let (path, page) = (
-        repository().join("docs/reference/api.md"),
-        render().unwrap(),
-    );
-    if std::env::var_os("UPDATE").is_some() {
-        fs::write(&path, &page).unwrap();
+    for (name, header, part) in [
+        ("docs/reference/api.md", SPEC_HEADER, "spec"),
+        ("docs/reference/api-status.md", STATUS_HEADER, "status"),
+    ] {
+        let (path, page) = (repository().join(name), render(header, part).unwrap());
+        if std::env::var_os("UPDATE").is_some() {
+            fs::write(&path, &page).unwrap();
+        }
+        assert!(
+            fs::read_to_string(path).is_ok_and(|stored| stored == page),
+            "{name} is out of date. Run: make generate"
+        );
     }
-    assert!(
-        fs::read_to_string(path).is_ok_and(|stored| stored == page),
-        "docs/reference/api.md is out of date: run `UPDATE=1 cargo test -p ichor-api --test crds`"
-    );
 }
 
 #[test]
