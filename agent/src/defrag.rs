@@ -137,7 +137,7 @@ fn show_plan(etcd: &Etcd) {
         line("Warning: the Kubernetes API pauses during each turn.");
     } else if let Some(holder) = etcd.members.iter().find(|m| m.holds_virtual_ip) {
         line(format_args!(
-            "Warning: {} holds the virtual IP, so Kubernetes clients pause during its turn.",
+            "Warning: {} has the virtual IP, so Kubernetes clients pause during its turn.",
             holder.name
         ));
     }

@@ -99,7 +99,7 @@ fn unfinished(state: &Path, is_started: bool) -> String {
         return "No machine was changed.".to_owned();
     }
     format!(
-        "The restore is incomplete. Keep {}: it can hold the only copy of the newest data, and the restore resumes from it.",
+        "The restore is incomplete. Keep {}: it can contain the only copy of the newest data, and the restore resumes from it.",
         state.display()
     )
 }

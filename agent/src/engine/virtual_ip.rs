@@ -78,7 +78,7 @@ pub async fn advance<S: Send + Sync>(
         }
         Err(Unsent::Changed(cause) | Unsent::Refused(_, cause)) => {
             let note = format!(
-                "the API server restarts while this machine holds the virtual IP, because the handover could not start: {cause}"
+                "the API server restarts while this machine has the virtual IP, because the handover could not start: {cause}"
             );
             events::configuration_warning(ctx, machine, "HandoverFailed", &note).await;
         }
@@ -209,7 +209,7 @@ async fn finish<S: Send + Sync>(
     } else {
         if !has_moved && run.intents.no_handover_before > ctx.clock.now() {
             let note = format!(
-                "the API server restarts while this machine holds {}, because no other control plane took the address. Check that the other control planes have the same virtual IP",
+                "the API server restarts while this machine has {}, because no other control plane took the address. Check that the other control planes have the same virtual IP",
                 record.address
             );
             events::configuration_warning(ctx, machine, "HandoverFailed", &note).await;

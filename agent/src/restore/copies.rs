@@ -41,7 +41,7 @@ pub(super) fn offers(earlier: &[Saved], revision: Option<i64>) -> impl Iterator<
         let mut ahead = earlier.iter().filter(|copy| Some(copy.revision) > revision);
         let copy = ahead.find(|copy| copy.is_discarded == is_discarded)?;
         let content = match (is_discarded, revision) {
-            (true, _) => "holds data that an earlier restore discarded",
+            (true, _) => "contains data that an earlier restore discarded",
             (false, Some(_)) => "from an earlier run has a later revision",
             (false, None) => "was saved by an earlier run",
         };
@@ -108,6 +108,6 @@ mod tests {
         let without_source = offered(None);
         assert!(!without_source.contains("later"), "{without_source}");
         assert!(without_source.contains("rescue-cp-2-50-a.snap was saved"));
-        assert!(without_source.contains("cp-1-90-a.snap holds data that an earlier restore"));
+        assert!(without_source.contains("cp-1-90-a.snap contains data that an earlier restore"));
     }
 }

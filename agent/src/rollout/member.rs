@@ -367,6 +367,6 @@ fn apply(status: &mut TalosOperationStatus, subject: Subject<'_>, new: Progress<
             _ => "the closed maintenance window",
         };
         status.notice =
-            format!("this operation ignores {ignored}, which holds only automatic rollouts");
+            format!("this operation ignores {ignored}, which delays only automatic rollouts");
     }
 }

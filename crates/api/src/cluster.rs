@@ -167,7 +167,7 @@ words! {
     category = "ichor",
     namespaced,
     status = "TalosClusterStatus",
-    doc = "A TalosCluster holds the credentials and shared settings of a Talos Linux cluster, and reports the health of its etcd.",
+    doc = "A TalosCluster has the credentials and shared settings of a Talos Linux cluster, and reports the health of its etcd.",
     printcolumn(
         name = "Declared",
         type_ = "integer",
@@ -763,7 +763,7 @@ pub struct TalosClusterStatus {
     /// The holder of the cluster lock. Absent while the lock is free.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<LockStatus>,
-    /// Machines that were removed without a wipe and still hold the cluster's keys.
+    /// Machines that were removed without a wipe and still have the cluster's keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_wiped: Vec<NotWiped>,
     /// The machines that did not respond after their reset, for a week. One that returns with its keys moves to `notWiped`.

@@ -19,16 +19,16 @@ pub struct HeldChange {
     /// The TalosConfigPatch that requests the change.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub patch: String,
-    /// Why the change is held: `Guarded`, `NeedsUpgrade`, `NeedsFile`, `AwaitsCanary`, `InUse`, `NeedsReinstall`, `NeedsWipe`, `KeyUnavailable` or `Unsupported`.
+    /// Why the change is withheld: `Guarded`, `NeedsUpgrade`, `NeedsFile`, `AwaitsCanary`, `InUse`, `NeedsReinstall`, `NeedsWipe`, `KeyUnavailable` or `Unsupported`.
     pub reason: HeldReason,
     /// A human-readable explanation, with the fix.
     pub message: String,
-    /// Set if an earlier release held the change. It stays held while the patch has this generation.
+    /// Set if an earlier release withheld the change. The change stays withheld while the patch has this generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<i64>,
 }
 
-/// Why a configuration change is held.
+/// Why a configuration change is withheld.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum HeldReason {
     /// The path is not listed in the patch's `spec.allow`.

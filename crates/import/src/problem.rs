@@ -44,7 +44,7 @@ pub enum Problem {
         "the base would have both {0} and {1}, which Talos rejects, because machines of one role use different forms. To derive the base, import only machines that use the same form"
     )]
     MixedForms(String, String),
-    #[error("{0} exceeds the {limit} KiB that a patch can hold. Remove the setting from a copy of the input, and import the copy. The running machines keep the setting", limit = ichor_api::config_patch::PATCH_LIMIT >> 10)]
+    #[error("{0} exceeds the {limit} KiB that a patch can contain. Remove the setting from a copy of the input, and import the copy. The running machines keep the setting", limit = ichor_api::config_patch::PATCH_LIMIT >> 10)]
     LargeSetting(String),
     #[error(
         "the input exceeds {0} MiB. Save one file for each machine in a directory, and import that directory"

@@ -242,7 +242,7 @@ pub fn local_data(machine: &str, seen: &Seen, accepted: &str) -> Check {
         BlockedReason::LocalData,
         numbers,
         format!(
-            "{machine} may hold the only copy of {}, which the cluster would lose: {}. {advice}",
+            "{machine} may have the only copy of {}, which the cluster would lose: {}. {advice}",
             count(open.len(), "volume"),
             list.join("; ")
         ),
@@ -256,7 +256,7 @@ pub fn cannot_tell(machine: &str, seen: &Seen) -> Check {
         BlockedReason::LocalData,
         None,
         format!(
-            "cannot determine whether {machine} holds the only copy of any data, because the agent cannot read {}. Restore the agent's access, or accept any data loss: {}",
+            "cannot determine whether {machine} has the only copy of any data, because the agent cannot read {}. Restore the agent's access, or accept any data loss: {}",
             seen.unseen.join("; "),
             Command::new("kubectl annotate")
                 .object("tm", machine)

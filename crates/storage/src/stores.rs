@@ -244,7 +244,7 @@ fn mayastor(volumes: &[&PersistentVolume], pools: &[Value], here: &Here) -> Vec<
     }
     if let Some(offline) = offline {
         let what = format!(
-            "Mayastor DiskPool that may hold the last replicas, because the status of DiskPool {} is {}",
+            "Mayastor DiskPool that may have the last replicas, because the status of DiskPool {} is {}",
             full_name(offline),
             pool_status(offline)
         );

@@ -152,7 +152,7 @@ impl Filter {
             title(&change.record)
         );
         let next = format!(
-            "{}\nTo hold only its restarts, and those of all other automatic changes:\n  {}",
+            "{}\nTo pause only its restarts, and those of all other automatic changes:\n  {}",
             undo.lines().collect::<Vec<_>>().join("\n"),
             session.suggest(
                 "kubectl ichor pause",

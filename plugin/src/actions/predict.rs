@@ -377,7 +377,7 @@ fn add_closures(patch: &mut Patch, changes: &mut [Change], closures: Option<&[Cl
     {
         let Some(closures) = closures else {
             patch.warn(
-                "only the agent can check the firewall, because a Secret holds some rules"
+                "only the agent can check the firewall, because a Secret contains some rules"
                     .to_owned(),
             );
             continue;

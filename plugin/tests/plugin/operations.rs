@@ -15,7 +15,7 @@ fn a_shutdown_that_would_lose_quorum_writes_nothing() {
         let ran = cluster.exits(4, words);
         for part in [
             "talosctl shutdown",
-            "reboot.md#shut-down-a-whole-cluster",
+            "maintenance.md#shut-down-a-whole-cluster",
             &format!("kubectl ichor {words} --queue"),
         ] {
             assert!(ran.err.contains(part), "{part}: {ran:?}");

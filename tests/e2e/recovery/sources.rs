@@ -35,7 +35,7 @@ fn a_database_file_is_restored_and_an_interruption_protects_the_rescued_data() {
         assert_eq!(ran.code, 130);
         assert!(ran.stderr.contains("Keep ichor-restore"), "{ran:?}");
         let preview = workstation.succeeds(&format!("{flags} --dry-run")).await;
-        assert!(preview.contains("can hold the only copy"), "{preview}");
+        assert!(preview.contains("can contain the only copy"), "{preview}");
         node.hold_boot(false);
         let summary = workstation.succeeds(flags).await;
         fixture.assert_data("new").await;

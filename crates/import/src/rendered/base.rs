@@ -50,7 +50,7 @@ pub fn set_unknown_aside(
             } else {
                 project.leave_with(
                     &path,
-                    "only the base can hold these, because this release of Ichor does not know them or one of their fields",
+                    "only the base can contain these, because this release of Ichor does not know them or one of their fields",
                 );
             }
         }

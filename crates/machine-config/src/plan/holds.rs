@@ -89,7 +89,7 @@ pub(super) enum Held {
     )]
     NoExecute,
     #[error(
-        "an earlier release of Ichor held this change. To apply it, change the patch's spec, for example by adding a comment to spec.patch"
+        "an earlier release of Ichor withheld this change. To apply it, change the patch's spec, for example by adding a comment to spec.patch"
     )]
     SinceUpgrade(i64),
     #[error(
@@ -104,7 +104,7 @@ pub(super) enum Held {
         "the extension {0} is installed, and its service could block the next boot without this document. Restore the patch, or remove the extension: {1}"
     )]
     ExtensionInstalled(String, String),
-    #[error("it must change together with {0}, which is held")]
+    #[error("it must change together with {0}, which is withheld")]
     SameMove(String, HeldReason),
     #[error(
         "the value and the one that it replaces are too large for the TalosMachine status. Change it with talosctl edit machineconfig"

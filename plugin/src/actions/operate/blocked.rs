@@ -22,7 +22,7 @@ use crate::ui::error::{Error, ichor};
 use crate::view::operation::{has_report, message, reason};
 use crate::view::render;
 
-const WHOLE_CLUSTER: &str = "Ichor preserves etcd quorum, so it cannot shut down a whole cluster. Use talosctl shutdown for that: https://github.com/maesh-dev/ichor/blob/main/docs/reboot.md#shut-down-a-whole-cluster";
+const WHOLE_CLUSTER: &str = "Ichor preserves etcd quorum, so it cannot shut down a whole cluster. Use talosctl shutdown for that: https://github.com/maesh-dev/ichor/blob/main/docs/maintenance.md#shut-down-a-whole-cluster";
 
 /// How often a cancellation is attempted while the agent keeps updating the status.
 const ATTEMPTS: usize = 5;

@@ -162,7 +162,7 @@ impl Run<'_> {
             return error;
         }
         error.first_hint(
-            "The patch continues to roll out. To hold its restarts:",
+            "The patch continues to roll out. To pause its restarts:",
             ichor("pause", format!("tcl/{}", self.scene.name())),
         )
     }
