@@ -1,4 +1,8 @@
 //! Follows the cause of a paused drain, and decides when an automatic drain is tried again.
+//!
+//! A drain is retried when its pod has left, its disruption budget or the drain options are relaxed, an API error has
+//! ended, or the next window opens. More healthy pods cause no retry, because the uncordon itself can start them. A
+//! drain that reached an explicit `spec.drain.timeout` waits for a resume.
 
 use ichor_api::common::find_condition;
 use ichor_api::conditions::PROGRESSING;

@@ -1,4 +1,10 @@
 //! Connects the configuration of one machine to the rollout's rules.
+//!
+//! The rules apply to a trial, and to a patch that restarts the kubelet, a control plane component or an extension
+//! service. While such a patch waits, the machine's other settings wait too. The patch drains nothing, so it needs no
+//! other Node that accepts pods. It cannot skip an unavailable worker: the user must fix or remove that worker, or
+//! raise `maxUnavailable`. The rules never delay the revert of a failed trial. A patch can take 30 seconds to notice a
+//! pause or an edit of the cluster.
 
 use ichor_api::obstacle::Obstacle;
 use ichor_api::{TalosCluster, TalosMachine};

@@ -1,6 +1,9 @@
 //! Drives the machines of a rolling reboot or upgrade, each in its own task, under one cluster lock.
 //!
 //! A round only proposes machines. Each takes its slot itself, under the lock and on new reads.
+//!
+//! With the default durations, a rollout notices most changes within five seconds. It checks only every 30 seconds on a
+//! control plane that has not been ready for two minutes, and on unavailable workers beyond the first eight.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,11 @@
 //! Checks the marker of `kubectl ichor start` against the current objects, and removes it once it is void.
+//!
+//! The marker survives a restart of the agent. It is void when it expires, the operation or the cluster is paused, or
+//! work is held after a possible etcd restore. For an automatic change, it is also void after an edit of the cluster, a
+//! patch, a patch's Secret, or a machine's labels or approval, and after the retry of a failed patch.
+//!
+//! Only the named patch skips the settle time. Starting a patch that waits only for its automatic reboot starts that
+//! reboot, with all staged settings. `--ignore-checks` also applies to a requested rollback or rolling reboot.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! Ends automatic reboots whose policy or configuration has changed.
+//!
+//! After a switch to `reboots: Manual`, the remaining machines are skipped, unless a user has paused the operation.
 
 use ichor_api::cluster::Reboots;
 use ichor_api::conditions::MachineReadyReason;

@@ -1,4 +1,6 @@
 //! Limits how long a Talos upgrade waits for a machine's patches.
+//!
+//! The limit is `--return-wait`. Blocked patches are not awaited, and a rollback awaits none.
 
 use std::collections::HashMap;
 use std::time::Duration;

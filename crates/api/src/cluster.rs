@@ -28,7 +28,7 @@ pub struct ControlPlaneSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WorkersSpec {
-    /// The number or percentage of workers that may be unavailable during a rollout, including those that already are. A percentage rounds down, to at least 1. With `0` or `0%`, no worker starts.
+    /// The number or percentage of workers that may be unavailable during a rollout, including those that already are. A percentage rounds down, to at least 1. With `0` or `0%`, no worker starts. A worker is unavailable while it runs a trial or its Node is NotReady or missing, unless it was skipped. A cordon alone does not count.
     #[serde(default = "default_max_unavailable")]
     #[x_kube(validation = ("type(self) == int ? self >= 0 : self.matches('^(100|[1-9]?[0-9])%$')", "maxUnavailable must be a non-negative integer or a percentage from 0% to 100%"))]
     pub max_unavailable: IntOrString,
@@ -119,7 +119,7 @@ pub struct KubernetesSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(max = 64), regex(pattern = crate::upgrade::VERSION_PATTERN))]
     pub version: Option<String>,
-    /// A Secret with a kubeconfig, in the key `kubeconfig` or `value`. Requires the label `ichor.maesh.dev/credentials: kubernetes`. Omit it for the cluster that the agent runs in.
+    /// A Secret with a kubeconfig, in the key `kubeconfig` or `value`. Requires the label `ichor.maesh.dev/credentials: kubernetes`. Omit it for the cluster that the agent runs in. A Kubernetes upgrade connects with a client certificate from Talos, so the server must not be a proxy that terminates TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_secret_ref: Option<SecretReference>,
 }
@@ -132,7 +132,7 @@ pub struct TalosSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(max = 64), regex(pattern = crate::upgrade::VERSION_PATTERN))]
     pub version: Option<String>,
-    /// Talos versions that selected workers run instead of `version`, whether older or newer. The first matching entry applies. A pin never downgrades a machine.
+    /// Talos versions that selected workers run instead of `version`, whether older or newer. The first matching entry applies. A pin never downgrades a machine. A new machine without Talos installs its pinned version, but a wipe keeps the installed one. An upgrade operation leaves a pinned worker out, unless it names that worker.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub pins: Vec<crate::pin::Pin>,

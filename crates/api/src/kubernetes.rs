@@ -47,7 +47,7 @@ pub struct KubernetesProgress {
 pub struct UnappliedManifest {
     /// The kind, namespace and name, such as `Deployment kube-system/coredns`.
     pub object: String,
-    /// Why the object was not applied.
+    /// Why the object was not applied. With `ArgoCD`, `Flux` or `Helm`, upgrade the object in that tool. `OtherInventory`: its annotation `config.k8s.io/owning-inventory` names another inventory. `UserManifest`: it comes from an inline or extra manifest and differs from the cluster, so apply it yourself. `Deleted`: somebody deleted it after Talos created it. `Obsolete`: Talos no longer generates it, so delete it if nothing uses it.
     pub reason: UnappliedReason,
 }
 

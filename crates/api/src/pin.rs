@@ -13,7 +13,7 @@ use crate::{TalosCluster, TalosMachine};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[x_kube(validation = ("!has(self.target.role) || self.target.role == 'worker'", "only workers can be pinned"))]
 pub struct Pin {
-    /// The workers that run this version. A selected control plane keeps the cluster's version.
+    /// The workers that run this version. A selected control plane keeps the cluster's version. A label change that alters a worker's pin requires permission to update the TalosCluster.
     pub target: MachineTarget,
     /// The Talos version, such as `v1.14.1`.
     #[schemars(length(max = 64), regex(pattern = VERSION_PATTERN))]

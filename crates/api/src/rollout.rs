@@ -27,7 +27,7 @@ pub struct RolloutSpec {
         regex(pattern = r"^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,6}s)?([0-9]{1,6}ms)?$")
     )]
     pub delay: Option<String>,
-    /// Allows automatic reboots of the only control plane or the last worker, and upgrades of the only API server. Only a GitOps service account or a user with the RBAC verb `override` can enable it.
+    /// Allows automatic reboots of the only control plane or the last worker, and upgrades of the only API server. Only a GitOps service account or a user with the RBAC verb `override` can enable it. A Node under pressure does not count as another worker.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_downtime: bool,
     /// Moves a layer 2 virtual IP to another control plane before an upgrade or a patch restarts the API server of its holder. Defaults to true.
@@ -37,11 +37,11 @@ pub struct RolloutSpec {
         skip_serializing_if = "Option::is_none"
     )]
     pub move_virtual_ip: Option<bool>,
-    /// The periods in which the agent may start automatic work that drains or restarts something. Defaults to any time.
+    /// The periods in which the agent may start automatic work that drains or restarts something. Defaults to any time. While all windows are closed, `kubectl ichor why` and the alerts still report a check that would block the work.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub windows: Vec<MaintenanceWindow>,
-    /// Checks that must all pass before each machine starts.
+    /// Checks that must all pass before each machine starts. The agent also evaluates them after each edit of the TalosCluster, and every 30 seconds while one fails or work is pending. For another cluster than the agent's, the user in the kubeconfig needs `list` on the objects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub health_checks: Vec<HealthCheck>,
@@ -59,7 +59,7 @@ impl RolloutSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MaintenanceWindow {
-    /// When the window opens, in the syntax of a CronJob, such as `0 2 * * SUN` or `@weekly`.
+    /// When the window opens, in the syntax of a CronJob, such as `0 2 * * SUN` or `@weekly`. If both day fields are restricted, either must match, or both if one starts with `*` or `?`. An open step in the day of the week, such as `1/2`, runs up to 7 (Sunday). A date that never occurs is refused.
     #[schemars(length(min = 1, max = 128))]
     pub schedule: String,
     /// How long the window stays open, such as `4h` or `1h30m`. At least one minute.
@@ -93,7 +93,7 @@ pub struct HealthCheck {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(min = 1, max = 1024))]
     pub selector: Option<String>,
-    /// A CEL expression that must be true for every selected object. Its variables are `metadata`, `spec`, `status`, `data`, and `object` for the whole object.
+    /// A CEL expression that must be true for every selected object. Its variables are `metadata`, `spec`, `status`, `data`, and `object` for the whole object. It can use the macros `has`, `all`, `exists`, `exists_one`, `filter` and `map`, the functions `size`, `contains`, `startsWith` and `endsWith`, type conversions and optional values. The limits are 32 levels of nesting, about 100,000 processed values for each object, and 10 seconds for the check.
     #[schemars(length(min = 1, max = 1024))]
     pub expression: String,
     /// Lets the check pass if no object is selected, as in "no backup is running". A misspelled namespace, name or selector then also passes. An unknown kind or a missing permission still fails the check.

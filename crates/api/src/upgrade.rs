@@ -27,7 +27,7 @@ pub struct UpgradesSpec {
     /// Whether an upgrade to a new minor version waits for a verified etcd backup (`Required`), or proceeds without one (`Skip`).
     #[serde(default)]
     pub backup: BackupPolicy,
-    /// The installers for selected machines. The first matching entry applies. Other machines keep their schematic, platform and Secure Boot setting. Only a GitOps service account or a user with the RBAC verb `override` can change this list.
+    /// The installers for selected machines. The first matching entry applies. Other machines keep their schematic, platform and Secure Boot setting. Only a GitOps service account or a user with the RBAC verb `override` can change this list. Removing an entry leaves its machines as they are, unless another entry matches.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub installers: Vec<InstallerChoice>,
@@ -61,7 +61,7 @@ pub enum BackupPolicy {
 pub struct InstallerChoice {
     /// The machines that use this installer.
     pub target: MachineTarget,
-    /// The installer image without a tag, such as `factory.talos.dev/metal-installer/SCHEMATIC`. The Talos version is the tag. Machines that run another schematic are upgraded to this one.
+    /// The installer image without a tag, such as `factory.talos.dev/metal-installer/SCHEMATIC`. The Talos version is the tag. Machines that run another schematic are upgraded to this one. The older name `factory.talos.dev/installer/SCHEMATIC` is the image for `metal`, and is refused on other platforms.
     #[schemars(
         length(max = 440),
         regex(pattern = r"^[A-Za-z0-9][A-Za-z0-9.-]*(:[0-9]{1,5})?(/[a-z0-9][A-Za-z0-9._-]*)+$")
@@ -74,7 +74,7 @@ pub struct InstallerChoice {
         inner(length(max = 128), regex(pattern = r"^[a-z0-9][a-z0-9._/-]*$"))
     )]
     pub extensions: Vec<String>,
-    /// The name of the overlay in the repository's schematic, such as `rpi_generic`, or `none`. A machine that runs an overlay may not boot without it, so it changes its schematic only if this field or `extensions` is set.
+    /// The name of the overlay in the repository's schematic, such as `rpi_generic`, or `none`. A machine that runs an overlay may not boot without it, so it changes its schematic only if this field or `extensions` is set. `none` drops the overlay. The agent trusts both fields, so first run `kubectl ichor plan upgrade`, which compares the overlays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(min = 1, max = 128))]
     pub overlay: Option<String>,

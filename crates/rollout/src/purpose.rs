@@ -1,4 +1,12 @@
 //! Classifies a change for each machine.
+//!
+//! An undo includes the reboot that a corrected patch needs, and other patches that restart something wait until after
+//! that boot. During an undo, disruption budgets protect only Ready pods, and degraded storage is ignored if the
+//! machine has all failed copies and no working one. If a machine's pods do not recover, the next damaged machine
+//! follows after five minutes, or after `spec.rollout.delay` if that is longer.
+//!
+//! A correction stops at a machine that does not recover on the new Talos release. If the previous upgrade still awaits
+//! a DaemonSet, the correction starts when that wait times out, whereas a rollback starts at once.
 
 use crate::gates::{Rule, Waiver};
 use crate::standing::{is_lasting, is_undone_by};

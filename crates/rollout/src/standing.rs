@@ -1,5 +1,11 @@
 //! Follows a machine from a change until the change is proven. [`begin`] records every change in
 //! `status.recovery`, and [`observe`] judges it.
+//!
+//! A patch that restarts nothing is followed only on the first machine of each role. A new Node name is a loss even
+//! without a change by Ichor, and needs action at once. It ends when the old name returns or `spec.nodeName` accepts
+//! the new one. The loss of a DaemonSet ends when its pod has been Ready for ten seconds or absent for five minutes,
+//! that of a registry when a test pull succeeds, and that of a health check when the check passes, is edited or is
+//! removed. Damage outlasts its operation, a power loss and the withdrawal of the machine's approval.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,6 +3,11 @@
 //! [`expect`] records the workloads that a machine runs, and [`begin`] its change. A workload that then
 //! fails on a changed machine is a suspect, for which automatic work waits. [`observe`] makes it a loss
 //! once no machine has been away for five minutes, because a pod may only be missing a pinned database.
+//!
+//! Jobs, pods without a controller, and the pods that the reboot of a single machine evicts are not counted. A pod that
+//! is Ready again after a crash is awaited for up to ten minutes. A loss ends when the pod becomes Ready, leaves the
+//! machine or gets a new revision. If a remote cluster's kubeconfig lacks `get` on `ReplicaSet` and `StatefulSet`
+//! objects, pods that admission rejects cannot be detected, and the rollout only warns.
 
 mod census;
 mod gate;

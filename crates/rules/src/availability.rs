@@ -1,4 +1,8 @@
 //! When a machine counts as unavailable, and when disrupting it is a repair.
+//!
+//! A worker with the annotation `may-be-off` counts as off while Talos is unreachable and its Node is not Ready.
+//! Replicated storage still counts such a worker. A Node without a `TalosMachine` that accepts ordinary pods counts as
+//! a worker for reboots and upgrades, but not for shutdowns or removals.
 
 use std::time::Duration;
 

@@ -1,5 +1,9 @@
 //! Which versions work together. Each Talos release has moved every bound by one, so a formula also
 //! covers the releases that Ichor has not been tested with. Talos itself has the last word.
+//!
+//! The installer checks the running version, and each machine confirms new Kubernetes images in a dry run. Ichor knows
+//! the removed flags and APIs of Kubernetes 1.32 to 1.37, and only the feature gates of 1.38. For an untested version,
+//! `plan upgrade` and `check` list what is unknown, and name the feature gates that patches set.
 
 use ichor_api::upgrade::Component;
 

@@ -1,4 +1,7 @@
 //! Compares the system extensions that an installer entry lists with those that a machine runs.
+//!
+//! An upgrade to a Talos version that has retired an extension is blocked, also from Git, until the user confirms the
+//! successor with `kubectl ichor extensions add SUCCESSOR --replace RETIRED`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

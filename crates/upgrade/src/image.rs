@@ -1,4 +1,9 @@
 //! Chooses each machine's installer image.
+//!
+//! A `-secureboot` image is kept even if the firmware does not enforce Secure Boot, because only such an image can open
+//! disks that are sealed to the TPM. A custom installer keeps a tag suffix, such as `-nvidia`, only if Ichor installed
+//! it and no entry selects the machine. A machine that boots with GRUB uses its schematic's kernel arguments only with
+//! `machine.install.grubUseUKICmdline: true`, or from Talos 1.14 if it has no `machine.install`.
 
 use crate::blocker::unreported;
 use ichor_api::conditions::UpgradeReason;

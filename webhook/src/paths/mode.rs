@@ -1,4 +1,9 @@
 //! Admission rules for `spec.mode` of a TalosCluster.
+//!
+//! In `Observe` mode, admission also refuses to delete a cluster with `deletionPolicy: Reset`, or a machine. The
+//! exception is a machine that the user has already removed: one that is unreachable or in maintenance mode, without a
+//! Ready Node or an etcd member. Only its object is deleted. The agent cancels a deletion from before the switch, and
+//! recreates the object.
 
 use ichor_api::cluster::Reboots;
 use ichor_api::common::find_condition;

@@ -1,4 +1,9 @@
 //! Maintains the condition `Observing`, which tells when a cluster in `Observe` mode is at rest.
+//!
+//! Drains and image pulls stop. A reboot or join that was sent finishes, as do the current step of a patch and a
+//! removal whose machine has left etcd or started its reset. A trial is kept or reverted, and a failed boot is
+//! reverted. A machine whose installer has run boots the image, unless the upgrade is paused, canceled or outside its
+//! window. A machine that is `NotWell` does not delay the condition, and is not changed.
 
 use std::time::Duration;
 

@@ -2,6 +2,10 @@
 //!
 //! A Node is Ready without its network, proxy and storage pods, so these are the only evidence that
 //! the machine can run workloads.
+//!
+//! A pod must stay Ready for ten seconds. Meanwhile, the Node is uncordoned and the cluster lock is free, but a worker
+//! still counts as unavailable. The reboot of a single machine never pauses: it warns after `--daemon-set-grace`. A
+//! network pod that is Ready but forwards no traffic is not detected, and needs a health check.
 
 use std::time::Duration;
 

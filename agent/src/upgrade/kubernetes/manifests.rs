@@ -1,4 +1,7 @@
 //! The last step of a Kubernetes upgrade: apply Talos' manifests and wait for their workloads.
+//!
+//! Kubernetes cannot finish the update of a DaemonSet such as kube-proxy while a worker is powered off. The step then
+//! waits five minutes, and completes with a note.
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::NODE_READY;

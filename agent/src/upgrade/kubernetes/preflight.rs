@@ -1,4 +1,15 @@
 //! Checks every machine and pulls its images before anything changes. Needs no lock.
+//!
+//! The upgrade waits, and continues once the cause is fixed, if:
+//! - `extraArgs` or `featureGates` name a flag, feature gate, admission plugin or API version that the new version
+//!   removes, or give a locked feature gate the wrong value.
+//! - Talos rejects the configuration with the new images in a dry run. A dry run without a result causes the Event
+//!   `NotChecked`.
+//! - The cluster has objects of a removed resource, or a control plane Node without an approved machine.
+//! - An image cannot be pulled, has no version tag, or is pinned by a digest. For a digest, the message has the
+//!   `talosctl patch` command that drops it.
+//! - A machine is unreachable, has a staged configuration or runs a trial.
+//! - Another control plane is cordoned, or its API server is not ready.
 
 use std::collections::BTreeMap;
 

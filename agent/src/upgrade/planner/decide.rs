@@ -1,4 +1,13 @@
 //! Decides the `UpToDate` condition and the next operation. No I/O.
+//!
+//! A changed target takes effect before the next machine starts. An operation that a user paused, or that paused after
+//! a failed installation or a fallback boot, stays paused until a resume, a rollback, or a target that is the lowest
+//! running version. Canceling that operation holds the new target too.
+//!
+//! A hold ends when the held version, or the next image planned for a held machine, changes. Other edits of `via` or
+//! `installers` do not end it, and a new Kubernetes version does not end a hold on Talos. If only workers were skipped,
+//! the other machines still get extensions, and new Kubernetes versions while the skipped kubelets stay within three
+//! minor versions. Stopping the upgrade to a pin holds only its workers, until their pin changes.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
 //! Finds boot-time values that have damaged another machine after their canary had proven them.
+//!
+//! The other machines have staged such a value by then, so a power failure would activate it everywhere. The agent
+//! therefore unstages the value once the loss needs action, or the machine has not returned for ten minutes. Until
+//! then, `why` and `plan reboot` name the machines that have staged it. The value is staged again when the machine
+//! recovers or a user accepts the loss.
 
 use std::time::Duration;
 

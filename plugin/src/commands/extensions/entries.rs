@@ -1,4 +1,7 @@
 //! Rewrites `spec.upgrades.installers` so that only the given machines get another installer. No I/O.
+//!
+//! A new entry that selects by role or label also applies to machines that join later. If Git has an entry that the
+//! cluster lacks, `--override` saves a patch, because a pull request would delete that entry.
 
 use ichor_api::target::MachineTarget;
 use ichor_api::upgrade::InstallerChoice;

@@ -1,4 +1,7 @@
 //! Reports rollout health checks that fail, that match no object, or whose objects the agent cannot list.
+//!
+//! For the agent's own cluster, the objects are listed with the user's permissions, which also finds a check that
+//! combines `allowEmpty` with a missing namespace.
 
 use ichor_api::names;
 use ichor_api::rollout::HealthCheck;
