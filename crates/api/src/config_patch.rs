@@ -71,17 +71,17 @@ pub struct TalosConfigPatchSpec {
     #[serde(default)]
     #[schemars(range(min = -1000, max = 1000))]
     pub priority: i32,
-    /// A strategic merge patch in YAML, as for `talosctl patch`. Admission rejects JSON patches (RFC 6902), unknown fields and settings that would destroy the cluster; see docs/supported-settings.md. Set exactly one of `patch` and `patchFrom`.
+    /// A strategic merge patch in YAML, as for `talosctl patch`. Admission rejects JSON patches (RFC 6902), unknown fields and settings that would destroy the cluster; see docs/reference/talosconfigpatch.md. Set exactly one of `patch` and `patchFrom`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(min = 1, max = 262_144))]
     pub patch: String,
     /// A patch that is stored in a Secret. Required for patches that contain credentials. Its values are encrypted in the status of machines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub patch_from: Option<PatchSource>,
-    /// Takes ownership of values that a machine already has. Editing such a value replaces it, and dropping it from the patch removes it. Deleting or retargeting the patch leaves adopted values in place.
+    /// Takes ownership of values that a machine already has. Editing such a value replaces it, and dropping it from the patch removes it. Deleting or retargeting the patch leaves adopted values in place, and emits the Event `AdoptedValuesKept`. Dropping a value is a change like any other, which can need a trial or `spec.allow`. The install disk has no default, so a machine keeps the adopted selector of an `UnattendedInstallConfig`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopt: bool,
-    /// The guarded paths that this patch may change, such as `cluster.network.cni`. A guarded path that is not listed is accepted only on machines that already have the value. The names `mtu`, `clusterDNS`, `sharedIdentity`, `firewall.apiServer`, `firewall.apid`, `firewall.etcd`, `firewall.kubelet` and `firewall.trustd` each skip one network check on the machines that this patch targets. The path of a setting accepts its loss in a move to the other form.
+    /// The guarded paths that this patch may change, such as `cluster.network.cni`. A guarded path that is not listed is accepted only on machines that already have the value. The names `mtu`, `clusterDNS`, `sharedIdentity`, `firewall.apiServer`, `firewall.apid`, `firewall.etcd`, `firewall.kubelet` and `firewall.trustd` each skip one network check on the machines that this patch targets. The path of a setting permits a move to the other form to drop that setting. A kind or field that Ichor does not know is accepted only if it is listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 253)))]
     pub allow: Vec<String>,

@@ -1,4 +1,10 @@
 //! Decides which settings move to a Secret, for every input format.
+//!
+//! Besides the fields that admission refuses inline and the values of secret variables, heuristics move free text
+//! (files, manifests, pods, environment variables) with any variable, a long random word or a label such as
+//! `password`, and the request headers for manifests. Any other setting moves if it has a variable or a random word,
+//! and also mentions a credential. `--public` overrides none of these rules. With `--rendered`, a value is not secret
+//! merely because its file is encrypted.
 
 use ichor_machine_config::{Entry, Sensitivity, yaml};
 

@@ -1,4 +1,6 @@
 //! Converts the RFC 6902 operations whose result does not depend on the machine's configuration.
+//!
+//! `add` can append with `/-`. A replaced map or list becomes a merge that also deletes Talos' default items.
 
 use ichor_api::MachineRole;
 

@@ -1,4 +1,7 @@
 //! Derives the names of the generated objects and of the TalosMachines that they target.
+//!
+//! A patch is named after its file or content and its target, such as `sysctls-worker`. Without `--prefix`, the name
+//! for a plain file ends with a digest of the file's path, so that the patch replaces none from another file.
 
 use std::collections::BTreeMap;
 use std::path::Path;

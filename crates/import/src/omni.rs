@@ -1,4 +1,6 @@
 //! Reads an Omni cluster template: the patches of the cluster, of machine sets, then of machines.
+//!
+//! A patch's `file` is relative to the template, or else to the working directory.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,9 @@
 //! Finds text that another program was meant to replace before Talos reads it.
+//!
+//! A secret manager's reference or an encrypted value (`op://`, `ref+vault://`, `ENC[`) cannot be imported, except in
+//! text of several lines, where it only causes a warning. A template fails if it passes such a reference to a
+//! function that would disguise it, such as `b64enc`. With `--partial`, only the setting or document that has the
+//! value is omitted.
 
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::yaml;

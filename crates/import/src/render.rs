@@ -1,4 +1,6 @@
 //! The reverse of an import: merges manifests into a complete configuration for each machine.
+//!
+//! Sysctls and sysfs values go to `machine.sysctls` and `machine.sysfs`, unless the base has their documents.
 
 mod versions;
 

@@ -4,6 +4,10 @@
 //! list already has is not appended, and deleting something absent is no error. It also never resets
 //! a field that the patch does not name, as Talos does with the fields flagged `resets`. An unknown
 //! list is replaced, because Ichor cannot tell what identifies its items.
+//!
+//! Talos resets a CEL expression such as `diskSelector.match`, `minSize`, `minAllocationGroupSize` and half of a
+//! `clientIdentity` when a patch omits them. It can also keep parts of a URL or `maxSize` that a patch replaces,
+//! whereas this merge replaces the whole value.
 
 use std::collections::HashSet;
 

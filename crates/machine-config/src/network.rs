@@ -1,4 +1,7 @@
 //! Judges the network settings whose damage shows only in new connections or new pods.
+//!
+//! The revert of a trial and the removal of a damaging setting are not checked. A join checks only addresses and host
+//! names, and waits while the new machine would get another machine's value.
 
 pub mod cluster_dns;
 pub mod firewall;

@@ -1,4 +1,7 @@
 //! Selects the changes that may fix an unhealthy machine.
+//!
+//! A reboot that waits for the machine continues once the repair has made it healthy, but a rolling reboot that has
+//! already paused needs a resume. If a repair's trial ends before the machine is healthy, the patch is `Refused`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Checks that a machine is healthy before and after a configuration change.
+//!
+//! The pod network counts as broken if every connection that worked before a trial fails. Without such a connection,
+//! the patch gets the Event `PodNetworkNotChecked`.
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::TrialReason;

@@ -1,4 +1,7 @@
 //! Checks the settings that only new pods use: the cluster's DNS address, and registries.
+//!
+//! Any DNS response counts. After two connection, TLS or authentication errors, a registry counts as failing; a rate
+//! limit stops nothing. A proxy takes effect at a boot, so its pulls run before and after the reboot.
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::TrialReason;

@@ -1,4 +1,8 @@
 //! Decides from a machine's health when a configuration trial is kept or reverted.
+//!
+//! The agent can revert a trial only while it reaches the machine and the Kubernetes API. A trial is inconclusive,
+//! and is repeated, if the machine booted during it, another control plane's etcd member failed, or a new leader
+//! found the machine healthy two minutes or more into it.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
 //! Converts talhelper's own fields to the Talos settings that it generates for a Talos version.
+//!
+//! Before Talos 1.14, `nodeLabels` replaces a control plane's default label
+//! `node.kubernetes.io/exclude-from-external-load-balancers`, so the patch deletes that label. Releases of talhelper
+//! that were built with a prerelease of Talos 1.14 drop `additionalApiServerCertSans` for that version. The import
+//! keeps those names, and `--against` reports the difference.
 
 use ichor_api::MachineRole;
 

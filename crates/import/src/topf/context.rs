@@ -1,4 +1,8 @@
 //! The values that topf gives its templates.
+//!
+//! The cluster's fields and `.Data` come from `topf.yaml`, and `.Node` from the node's entry. `.SchematicID` is that
+//! of the node's schematic, or else of the cluster's. In `.Node.RuntimeData`, `TalosVersion` and `SchematicID` are
+//! those of `topf.yaml`, and `Stage` is `running`.
 
 use std::path::Path;
 

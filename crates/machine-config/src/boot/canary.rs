@@ -2,6 +2,11 @@
 //!
 //! At most one machine per role, the canary, holds changes that no machine has booted with. A power
 //! failure then cannot break the others.
+//!
+//! A reboot first waits for the machine's changes to be staged (`--configuration-boot`). A rolling reboot that
+//! includes the canary moves the change to its own first machine, and rebooting any other machine alone applies no
+//! untested change. `--pending` and automatic reboots skip a machine whose changes cannot be staged. A machine with
+//! an installed but unbooted image stages nothing. Removing a value follows the same steps as setting one.
 
 use std::collections::BTreeMap;
 

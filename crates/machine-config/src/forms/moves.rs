@@ -1,4 +1,9 @@
 //! Finds what a machine loses when patches move settings to their other form.
+//!
+//! Losses include the values of other patches, missing list items, and what Talos supplies only in the old form, such
+//! as a control plane's role label, its taint and Flannel. A setting that gets another value is no loss. Deleting
+//! `cluster.allowSchedulingOnControlPlanes` for a `KubeNodeConfig` without a taint keeps control planes schedulable.
+//! Deleting the patch restores the former form with the current image.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
 //! Evaluates Talos' ingress firewall. Talos keeps established connections, so a trial cannot.
+//!
+//! All of a machine's firewall changes are withheld if a port newly closes to every known address of a peer: its
+//! `spec.address`, its etcd peer URLs and its Node's addresses. If one address keeps access, or KubeSpan is enabled,
+//! the agent only warns. `config plan` and `approve` know only the rules in patches, and no Node addresses.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -1,5 +1,7 @@
 //! Finds a static address or a host name that several machines would have. No trial shows that fault,
 //! because each machine can still reach most others.
+//!
+//! The check ignores link-local addresses, and values that the machine already has.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

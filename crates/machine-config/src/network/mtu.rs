@@ -1,5 +1,7 @@
 //! Finds jumbo frames on the way to a machine's address. A network that drops them fails only between
 //! two changed machines, so no trial can show the fault.
+//!
+//! An MTU that the machine already has, or had before the patch, needs no consent.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,9 @@
 //! Holds the changes that would unmount a directory in use, or leave a volume without a working key.
+//!
+//! A pod that can write to all of `/var/mnt` uses every user volume, unless it belongs to a DaemonSet. A released
+//! PersistentVolume is no use, because its files stay on the partition. A kubelet mount is also protected if the
+//! deleted patch had moved the kubelet to its other form. A volume that is removed and added again needs one of its
+//! earlier keys; without one it stays closed, and keeps its data.
 
 use std::path::Path;
 

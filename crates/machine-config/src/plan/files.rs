@@ -2,6 +2,9 @@
 //!
 //! Talos writes these files only during a boot. A component that is started without its file fails
 //! its trial, and mounting a missing file creates a directory in its place.
+//!
+//! The same patch's other changes to that component wait too. A setting whose trial failed because of a missing or
+//! wrong file is tried again after the machine has booted with the corrected file.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

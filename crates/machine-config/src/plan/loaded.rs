@@ -1,5 +1,8 @@
 //! Tracks the settings that Talos applies at once, and that may be read only at a boot: unknown ones,
 //! and those of registries, which containerd reads only when it starts.
+//!
+//! Undoing such a registry change before the reboot ends the need for one, unless trusted roots were edited or
+//! deleted.
 
 use ichor_api::config_record::LoadedValue;
 use serde_json::{Value, json};

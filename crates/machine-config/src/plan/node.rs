@@ -2,6 +2,9 @@
 //!
 //! Talos updates a Node in one request, and one refused value blocks the others. A restricted label
 //! is therefore only recorded. A taint is also sent to Talos, so that a new Node registers with it.
+//!
+//! A dropped label is removed only if the agent or Talos manages it. A dropped taint is removed, and an adopted taint
+//! is not added to a Node that lacks it. On Talos 1.14, changing a taint restarts the kubelet.
 
 use std::collections::{BTreeMap, BTreeSet};
 

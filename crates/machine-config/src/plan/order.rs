@@ -1,4 +1,7 @@
 //! The order of documents. Talos appends a document when a patch creates it, also after deleting it.
+//!
+//! A deleted document is therefore restored at the end of the configuration. Reordering named documents within a
+//! patch does not reorder them on a running machine.
 
 use serde_json::Value;
 

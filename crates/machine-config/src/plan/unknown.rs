@@ -2,6 +2,10 @@
 //!
 //! Such a setting may act only at a boot. At most one machine per role, the canary, therefore has a
 //! value with which no machine has booted.
+//!
+//! A deletion reaches every machine without a canary, and also needs a reboot. Commands never print unknown values,
+//! and the machine's former value is recorded encrypted. When a later release knows the setting, machines keep its
+//! value until the patch changes, and its name in `spec.allow` stays valid.
 
 use ichor_api::TalosMachine;
 use ichor_api::machine::{ConfigurationEntry, EntryState};
