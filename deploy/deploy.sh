@@ -4,6 +4,7 @@
 # Usage: IMAGE=REGISTRY/NAME[:TAG] deploy.sh [push]      (push: leave the cluster unchanged)
 #   CONTEXT            the kubeconfig context (default: the current one)
 #   REGISTRY_USER      a user for the push, and for the pull Secret ichor-registry
+#                      (default: the existing login, and that Secret if it exists)
 #   REGISTRY_PASSWORD  that user's password (default: a prompt)
 #   DISCARD_SETTINGS   1 to replace the local settings of an installation
 # shellcheck source=deploy/lib.sh

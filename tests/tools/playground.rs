@@ -31,6 +31,14 @@ enum What {
     Up(Up),
     /// Inspect a running playground, or inject faults.
     ///
+    /// Pods are scheduled and evicted, but run no containers. Simulated machines accept some values
+    /// that Talos rejects. Each has one link, eth0, and no virtual IP. They run no API server of
+    /// their own, so plans do not offer the patch api-server-shutdown. The plugin uses a mock Image
+    /// Factory with a few extensions.
+    ///
+    /// To try a failing gateway, name server or mirror, use an address in 203.0.113.0/24. The trial
+    /// of a new `clusterDNS` sends real DNS queries from your computer.
+    ///
     /// Exits with 0 on success, 1 on failure, and 2 for an unknown name.
     Ctl {
         /// The directory that was passed to `up --state`.

@@ -6,6 +6,7 @@
 //! Every allowed namespace may use every allowed role, so merging two grants can create access
 //! that neither gives. Only the grant that all current etcd members share is copied. No field of
 //! a Kubernetes object contributes to it, and no single machine can extend it.
+//! A configuration that disables access explicitly, with `enabled: false` or an empty list, is unchanged.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,12 @@
 //! Lists the work that an earlier release left waiting, and that the current rules could start.
+//!
+//! Three kinds of work are held: work that a build before 0.3.0 left waiting, an upgrade to a version that the earlier
+//! release did not know, and the unstaging of a setting that damaged another machine. A machine whose change has begun
+//! finishes that change, and so does a trial. New operations and backups continue, but a new target version or patch
+//! waits together with the held one.
+//!
+//! `kubectl ichor resume tcl/NAME` releases the work, and needs only permission to update the TalosCluster. That resume
+//! does not also end a pause or a cancellation, so the user repeats the command for those.
 
 use ichor_api::cluster::Reboots;
 use ichor_api::conditions::{ConfigurationReason, JOINING, REMOVAL, UP_TO_DATE, UpgradeReason};

@@ -1,4 +1,8 @@
 //! Keeps the patches that an earlier release declined from reaching a machine.
+//!
+//! Such a patch, or one that the earlier release read differently, gets `status.inactive`. Its machines keep their values,
+//! and a join that needs those values waits. Any change of the spec activates the patch, even a comment in `spec.patch`,
+//! but an edit of its Secret does not. A label or taint that the earlier release withheld waits for the same change.
 
 use ichor_api::common::find_condition;
 use ichor_api::conditions::{LEGACY_RULES, LegacyRulesReason, PatchReason, READY};

@@ -1,4 +1,7 @@
 //! The format of a cluster's stored objects, and the work that waits after a migration.
+//!
+//! A newer release can add values to a field. The plugin and the webhook therefore tolerate an unknown value in a status.
+//! They refuse an unknown value in a spec, and an unknown component or deletion policy.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;

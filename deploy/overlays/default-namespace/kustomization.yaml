@@ -6,7 +6,8 @@ resources:
   - namespaces/default
 # If Argo CD or Flux uses other service accounts, or impersonates one, uncomment this patch and list
 # all of them, separated by commas. `replacements` copies the list to the webhook configuration,
-# so that it replaces the default accounts.
+# so that it replaces the default accounts. Without that copy, the listed accounts add to the defaults,
+# and cannot write while no agent runs.
 #
 # patches:
 #   - patch: |

@@ -363,6 +363,9 @@ pub enum EtcdAction {
         file: PathBuf,
     },
     /// Restore a snapshot, which reboots all control planes. Requires `up --etcd shared`.
+    ///
+    /// Use this to see only what Ichor does after a restore. Unlike a restore by Talos, it raises
+    /// etcd's revision. The first restore builds etcdutl, which requires Go.
     Restore {
         /// A file from `etcd snapshot`.
         #[arg(value_parser = absolute)]
