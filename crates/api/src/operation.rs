@@ -430,7 +430,7 @@ pub struct TalosOperationStatus {
     /// Set while the operation is paused. To continue, set the annotation `ichor.maesh.dev/resume` to this token, or run `kubectl ichor resume`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<String>,
-    /// When a safety rule started blocking the current machine. By default, the operation pauses after an hour.
+    /// When a safety rule started blocking the current machine. By default, the operation pauses after an hour. A restart of the agent does not reset that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_since: Option<Time>,
     /// The target machines, in processing order.

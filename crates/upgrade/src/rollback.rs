@@ -1,4 +1,14 @@
 //! Predicts rollbacks from the machines' status.
+//!
+//! A rollback follows these rules in addition to those of an upgrade:
+//!
+//! - The plugin refuses it, with exit code 3, if a machine has no previous image or already runs that image, as after a
+//!   failed installation. A rollback that is only blocked stays queued.
+//! - It waits for a machine that is still booting, but not for one that only awaits its DaemonSets.
+//! - It does not drain a NotReady Node.
+//! - A machine that never recovered on its previous image returns to the image before that one.
+//! - An upgrade that a user created for the version that is rolled back pauses with `RolloutPaused`, or with `FallbackBoot`
+//!   if it was still waiting for that machine.
 
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::installation::{Installation, InstallationState};

@@ -1,6 +1,9 @@
 //! Plans the undo of an upgrade: what each machine returns to, what stays, and how the spec changes.
 //!
 //! `undo` and the advice of `why` both call [`plan`].
+//!
+//! A Kubernetes patch release returns in the same steps as an upgrade. One commit that raises both versions makes two
+//! upgrades. They are undone one at a time, or together once the commit has been reverted.
 
 mod kubernetes;
 mod pins;

@@ -1,4 +1,7 @@
 //! Renders the progress of an upgrade, a rollback or a rolling reboot.
+//!
+//! A terminal gets one bar for the whole change, and a row for each machine. A skipped machine does not count as done, so
+//! such a rollout ends below 100%. In an upgrade with several steps, the summary names the current step and counts its machines.
 
 mod log;
 pub mod patch;

@@ -1,4 +1,19 @@
 //! Plans the return of Talos versions and schematics.
+//!
+//! The machines return by a rollback to the version in the history. Each one installs its previous image if that image has
+//! this version, and otherwise its running schematic at this version. Some machines need other treatment:
+//!
+//! - A machine that has installed the new image boots it first, even if the upgrade was paused or canceled, because a second
+//!   installation in one boot can overwrite the working version.
+//! - A machine that joined after the upgrade also returns to the earlier version. If it never had an earlier schematic, it
+//!   keeps its extensions.
+//! - A machine records only one previous image, which a later upgrade and its undo replace. The undo of an earlier change of
+//!   extensions then has no image to install. The machine keeps those extensions, unless the restored
+//!   `spec.upgrades.installers` has an entry for it, which the agent then installs as an ordinary upgrade.
+//! - A machine that is off, or has not reported its image, stays as it is until the user repeats the command.
+//! - If the user has reverted the commit that edited an `installers` entry, the agent is already installing the earlier
+//!   image. That upgrade continues, and the command lists the remaining machines.
+//! - A machine that was upgraded outside Ichor stays as it is. `undo tcl/NAME` returns it afterward.
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::{READY, UpgradeReason};

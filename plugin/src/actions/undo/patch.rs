@@ -1,4 +1,14 @@
 //! Undoes the last change of a TalosConfigPatch. Git is the only record of its earlier settings.
+//!
+//! The command searches 200 first-parent commits, from the revision that Argo CD or Flux has synced, for the last change of
+//! the patch's spec or its Secret. The pull request has the text that Git had, so it contains no substituted or decrypted
+//! value, and `--dry-run` prints its diff. A SOPS file is restored whole. The command refuses if that would also restore
+//! other objects, or if Git has a newer change of the patch that is not synced.
+//!
+//! If the last commit already undid a change, the command does not apply that change again. It recognizes its own commits,
+//! those of `git revert`, and any commit that restores the state of two changes ago.
+//!
+//! `--override` acts as `config update-patch --override --start`. It also deletes a new patch, and recreates a deleted one.
 
 mod deleted;
 mod source;

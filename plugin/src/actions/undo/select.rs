@@ -1,4 +1,8 @@
 //! Chooses the change that `undo` takes back.
+//!
+//! Without a name, that is an upgrade whose version the user has since lowered in the spec, or else the newest upgrade or
+//! patch. `tcl/NAME` also prefers such an upgrade. Otherwise it stands for a target that no operation has started, or for
+//! an upgrade outside Ichor. If several changes ran at the same time, the command lists them and exits with 2.
 
 use ichor_api::history::{ChangeRecord, ChangeType};
 use ichor_api::upgrade::Component;

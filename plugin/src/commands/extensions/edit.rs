@@ -1,4 +1,8 @@
 //! `extensions add` and `extensions remove`: register edited schematics, and set their installers.
+//!
+//! The schematic is uploaded to the factory from which it was read. With `--factory`, as for machines that pull from a
+//! mirror, the installer keeps its registry. The commands refuse while an open pull request changes the installers, or while
+//! Git and the cluster differ: the user has to merge or close the pull request, and wait for the sync.
 
 use clap::Args;
 use ichor_api::TalosMachine;

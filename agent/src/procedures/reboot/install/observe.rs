@@ -1,4 +1,13 @@
 //! Determines how far a machine's installation has got.
+//!
+//! An installer that did not start, or that rejected its input or environment (exit code 2 or 4), has written nothing, so a
+//! resume runs it again. After any other failure, the next boot may run either version. Only the installer validates the
+//! configuration against the new version, so a rejected configuration shows after the drain.
+//!
+//! A boot of another version, schematic or platform is a fallback. So is a return to the previous schematic of the same
+//! version outside Ichor, even after the upgrade has completed. A fallback between two images with the same version and
+//! schematic is not detected. After a failed installation, a boot of the previous version counts as proof that the boot
+//! entry is unchanged.
 
 use ichor_api::conditions::{IntentStep, NODE_READY, READY, UpgradeReason};
 use ichor_api::installation::{InstallReason, Installation, InstallationState};
