@@ -4,6 +4,10 @@
 //! that object, and mirrors the removal, which recreates the object without its approval.
 //! Admission binds the operation to one UID, and an object can be deleted only once, so no retry
 //! can wipe a machine twice.
+//!
+//! Every rule and annotation of a removal applies, and `spec.node.override` waives none. The operation is `Paused`
+//! while the removal is held, and fails if the removal cannot be queued within an hour. Deleting the operation
+//! cancels the removal, unless that is too late.
 
 mod decide;
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Keeps one pod of a ReplicaSet without a PodDisruptionBudget until a replacement is Ready, if the
 //! drain would otherwise stop all of its replicas. Cluster DNS is such a workload.
+//!
+//! The wait also ends when a replacement is unschedulable, and does not count toward `spec.drain.timeout`.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

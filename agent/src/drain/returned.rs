@@ -1,4 +1,7 @@
 //! Checks the pods that came to the Node despite its cordon. Evicting them again would never end.
+//!
+//! Such a pod tolerates the cordon or sets `nodeName`. It stops with the Node, once its PodDisruptionBudget and the
+//! drain options allow that, and remains listed as terminated after a reboot.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,4 +1,6 @@
 //! Creates and evaluates `status.intent`, the record of a Talos call whose outcome is not yet known.
+//!
+//! A restart of the sender's container is not detected if its pod has an injected sidecar.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! Checks a join configuration against one machine, and sets its host name and component images.
+//!
+//! The role, the Talos, Kubernetes and etcd CAs and the cluster ID must match, in v1alpha1 fields and in documents.
+//! An unknown document for a CA, an identity or encryption must equal that of a machine of the same role. Disk
+//! selectors and an installer without a version tag are not checked.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,9 @@
 //! Keeps a machine from joining without the network settings of its role. A first configuration has
 //! no trial, so the machine could stay unreachable.
+//!
+//! A kind of setting, such as a bond, name servers or the firewall's default action, is required if it is equal on
+//! all other healthy machines of the role. With only one such machine, it is required only if that machine has it
+//! from a patch that also targets the new one, or from a deleted patch that left it behind.
 
 use std::collections::BTreeMap;
 

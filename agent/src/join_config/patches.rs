@@ -3,6 +3,18 @@
 //! A first configuration has no trial, so it includes a value that could break the machine only if
 //! another machine already runs it, or if it is the machine's own network, without which it may be
 //! unable to join. The configuration procedure applies the rest after the join.
+//!
+//! The first configuration includes:
+//!
+//! - Values that a healthy machine runs, even guarded ones. A value that needs a reboot must run on a machine of the
+//!   same role. If no machine runs an edit yet, the new machine gets the value that its role still runs.
+//! - Installation, disk layout and encryption, and the machine's own network settings except the firewall.
+//! - Values that apply live and restart nothing, unless a running machine is due to receive them first.
+//! - The values of a patch with `adopt`, if no machine of the role is healthy.
+//!
+//! Firewall documents are included together or not at all, and so are link and DHCP documents. If one value of such a
+//! group is untested, the group follows after the join, unless the whole role has it: then the join waits. Deleting a
+//! patch later restores the Secret's value, unless the patch adopted that value on other machines.
 
 use ichor_api::config_record::HeldReason;
 use ichor_api::machine::{ConfigurationEntry, EntryState};

@@ -2,6 +2,9 @@
 //!
 //! The plugin requests the check with an annotation before it deletes the TalosMachine. The
 //! removal repeats the check until its first irreversible call, because the Secret can change.
+//!
+//! Talos also validates the configuration in a dry run: on the machine itself, or on a healthy member with the same
+//! role and minor version that runs no trial.
 
 use ichor_api::common::{MESSAGE, one_line};
 use ichor_api::conditions::{BlockedReason, READY};

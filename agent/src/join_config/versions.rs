@@ -1,4 +1,8 @@
 //! Sets the Kubernetes images and the Talos installer of a join configuration to the cluster's.
+//!
+//! The installer is set if the TalosCluster has `spec.talos.version`, or `spec.upgrades.installers` selects the
+//! machine. Its tag is the lowest version of the healthy control planes. Talos 1.14 has no generic installer, so the
+//! Image Factory's empty schematic takes its place.
 
 use ichor_api::MachineRole;
 use ichor_machine_config::patch_text::documents;

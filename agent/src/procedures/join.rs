@@ -3,6 +3,8 @@
 //!
 //! The configuration contains the cluster's keys, so an address alone is not trusted. It is sent
 //! over the same connection on which the machine presented the fingerprint in `spec.join`.
+//!
+//! A control plane that is not ready after 15 minutes releases the lock.
 
 mod assess;
 pub mod decide;

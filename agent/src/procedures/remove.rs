@@ -1,6 +1,10 @@
 //! Removes a machine: drains its Node, removes its etcd member, wipes it and deletes the Node.
 //!
 //! The decision is public for the model checker.
+//!
+//! A removal can be canceled before its first irreversible call, and again if that call had no effect. The
+//! TalosMachine is then recreated without owner references, unless its machine was never identified, or it has the
+//! wrong role or no TalosCluster. A machine that is orphaned during its removal gets the Event `NotWiped`.
 
 mod assess;
 mod cancel;

@@ -414,10 +414,10 @@ pub struct TalosMachineStatus {
         skip_serializing_if = "Option::is_none"
     )]
     pub unexpected_hardware_uuid: Option<String>,
-    /// The user volumes that a wipe of the system partitions would destroy. Absent until the agent has read the machine configuration.
+    /// The user volumes that a wipe of the system partitions would destroy. Absent until the agent has read the machine configuration. A volume that was added with `talosctl` appears after the next boot, but the check before a wipe always finds it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wiped_volumes: Option<Vec<crate::volume::WipedVolume>>,
-    /// The directories with files that a wipe would erase, other than those of Talos and Kubernetes. The agent looks for them every five minutes, and before a wipe.
+    /// The directories with files that a wipe would erase, other than those of Talos and Kubernetes. The agent looks for them every five minutes, and before a wipe. `kubectl ichor plan remove` reads this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directories: Option<Vec<String>>,
     /// Whether the API server of this control plane is ready. Absent if that is unknown.

@@ -1,6 +1,10 @@
 //! Which checks a machine must pass before Ichor disrupts it, and in which order.
 //!
 //! [`crate::evaluate`] runs them: on direct reads in the agent, and on status in `kubectl ichor plan`.
+//!
+//! A worker's operation continues without etcd's member list, and then detects a membership change only by the number
+//! of control plane TalosMachines. The reboot of a control plane whose own components are not ready does not wait for
+//! those of its peers.
 
 use ichor_api::conditions::{BlockedReason, ClusterReason, HEALTHY};
 use ichor_api::{TalosCluster, TalosMachine};

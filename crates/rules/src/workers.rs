@@ -1,6 +1,11 @@
 //! The `last-worker` rule: an operation must leave a machine that can run workloads.
 //!
 //! Removals, reboots, shutdowns and withdrawn approvals share the rule and its messages.
+//!
+//! Another worker counts if it is approved, Ready, not being removed and `Schedulable`. A tainted worker counts only
+//! if the target is itself tainted or cordoned. For a reboot, a Node without a TalosMachine counts too. With
+//! `schedulable: auto`, a worker that the agent never identified is not protected. Deleting the TalosCluster lifts
+//! the rule.
 
 use ichor_api::cluster::Schedulable;
 use ichor_api::conditions::{BlockedReason, NODE_READY, READY, SCHEDULABLE, SchedulableReason};

@@ -1,4 +1,6 @@
 //! Decides whether a PersistentVolume holds data, and whether it is tied to a machine.
+//!
+//! After a Node is deleted, a local volume on a data disk is matched only by the Node's name.
 
 use std::collections::{BTreeMap, BTreeSet};
 

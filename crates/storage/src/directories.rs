@@ -1,6 +1,9 @@
 //! Judges the files on EPHEMERAL that no PersistentVolume has to reveal, such as those of `hostPath`
 //! volumes. A scan of the machine finds the files. Pods only explain them, so a drain changes no answer
 //! from "Lost" to "Safe".
+//!
+//! No consent is needed for `machine.files`, the mounts of extension services, a Longhorn disk or Rook's
+//! `dataDirHostPath`. A directory that only a DaemonSet mounts for writing is reported as not checked.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,9 @@
 //! Where each kind of PersistentVolume stores its data.
+//!
+//! A `local`, `hostPath`, TopoLVM or OpenEBS LocalPV volume is lost with the Node that it selects. A volume of
+//! Piraeus, Miroir, Portworx, cStor, Jiva or an unknown driver counts as lost unless it selects one other Node. A
+//! Mayastor pool counts as lost while it is in use. A file server inside the cluster is protected through its own
+//! volume.
 
 use ichor_rules::drivers::{LOCAL, UNLOCATED, hides_rebuilds};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};

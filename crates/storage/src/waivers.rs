@@ -1,5 +1,7 @@
 //! Applies what an administrator has declared about storage: the drivers' modes, and the annotations
 //! that let a rollout continue although storage has not recovered.
+//!
+//! `ignore-storage` names claims, CephClusters or DiskPools. A driver that Ichor does not know causes only a warning.
 
 use ichor_api::names::{IGNORE_STORAGE, SKIP_STORAGE_WAIT};
 use ichor_api::storage::DriverMode;

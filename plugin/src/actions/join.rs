@@ -1,6 +1,9 @@
 //! Confirms the fingerprint of a machine in maintenance mode.
 //!
 //! The machine configuration contains the cluster's secrets, so the user verifies the machine first.
+//!
+//! `approve` waits up to 45 seconds for the fingerprint of a machine that is still booting. After that, the machine
+//! is only approved, and the command must be repeated to join it.
 
 use std::time::Duration;
 

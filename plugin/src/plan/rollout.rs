@@ -1,4 +1,6 @@
 //! Combines the plans of several machines into the plan of a rollout.
+//!
+//! Only the first machine can block the request, because the agent checks each later one in its turn.
 
 use std::collections::BTreeSet;
 

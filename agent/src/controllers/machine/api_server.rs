@@ -1,4 +1,8 @@
 //! Checks the API server of a control plane, and decides whether the agent relies on its `/readyz`.
+//!
+//! The agent asks before and after it disrupts a control plane. An error status, or no response from a server that
+//! responded earlier, means not ready. If the server never responded, or either side rejects the other's credentials,
+//! the agent relies on the pod, except during its own restart of the server.
 
 use ichor_api::TalosMachine;
 use ichor_api::api_server::ApiServerStatus;

@@ -1,4 +1,8 @@
 //! The Talos reads and calls of a handover.
+//!
+//! Cloud addresses and those in `interfaces[].vlans` are not handed over, and only Talos 1.13 and 1.14 are supported.
+//! The revert of a failed change skips the handover. Before a reboot or a kubelet restart, Talos releases the address
+//! itself.
 
 use std::marker::PhantomData;
 use std::net::IpAddr;

@@ -1,4 +1,8 @@
 //! Recognizes the pods whose fate depends on the cordon.
+//!
+//! Longhorn and CloudNativePG allow the eviction of an instance manager or a primary only after the cordon, and
+//! KubeVirt migrates a virtual machine instead. A plan lists such pods with a note, unless the drain is known to be
+//! blocked.
 
 use k8s_openapi::api::core::v1::{Node, Pod, Toleration};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;

@@ -1,4 +1,9 @@
 //! Reads the pools that Rook's objects declare. A declaration can reveal a risk, but never excuses Ceph's status.
+//!
+//! The wipe of an OSD's machine waits if all OSDs are there, a pool has one copy or the failure domain `osd`, or no
+//! Rook object declares a pool. A pool must also fit on the hosts that keep OSDs, whether or not they are Ready.
+//! Accepting `NAMESPACE/POOL:redundancy` waives only that check. A reinstallation, and the removal of a dead machine,
+//! only warn with the Event `TooFewStorageHosts`. A cluster that serves only buckets counts too.
 
 use ichor_k8s::reader::{DirectReader, ForeignKind, ReadError};
 use ichor_text::count;

@@ -1,4 +1,6 @@
 //! Determines whether replicated storage can tolerate another reboot, and which Nodes hold its data.
+//!
+//! The OSDs of removed Nodes are ignored while Ceph's data is clean.
 
 mod longhorn;
 mod read;

@@ -2,6 +2,8 @@
 //!
 //! Only the agent can read the join configuration and reach the machine. The plugin requests the
 //! check with an annotation and reads the result from the status. No result counts as a failure.
+//!
+//! A failed check exits with 3, a replacement that is not in maintenance mode with 4, and a missing result with 1.
 
 use std::time::Duration;
 

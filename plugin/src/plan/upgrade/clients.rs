@@ -1,4 +1,8 @@
 //! Adds to an upgrade's plan what the clients of the cluster will notice.
+//!
+//! In JSON, `interruptions` has `SingleReplica` (down until its only Ready pod has moved), `Job` (an eviction counts
+//! as a failed attempt) and `Switchover` (CloudNativePG). They need permission to list pods in all namespaces.
+//! `apiInterruption` is `SoleControlPlane`, `HandoverDisabled` or `HandoverUnsupported`.
 
 use std::collections::BTreeMap;
 

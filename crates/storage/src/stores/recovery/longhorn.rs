@@ -1,4 +1,7 @@
 //! Determines whether Longhorn's volumes have the replicas that they want.
+//!
+//! A volume that wants more replicas than there are Nodes with disks needs a healthy one on each. A removed Node does
+//! not count if two others remain. The last healthy replica of a detached volume blocks only its own machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 
