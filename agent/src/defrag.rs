@@ -1,4 +1,8 @@
 //! `ichor-agent defrag`: shrinks etcd's databases from a workstation, because a full etcd stops the agent.
+//!
+//! The leader is defragmented last. `NOSPACE` is disarmed once all members that respond are below 95% of their quota.
+//! Without `NOSPACE`, the command requires healthy members and takes the cluster lock, which expires five minutes after an
+//! interruption. It never runs during a `CORRUPT` alarm.
 
 mod members;
 

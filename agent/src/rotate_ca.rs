@@ -63,6 +63,16 @@ pub struct RotateCaArgs {
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     offline: Vec<String>,
     /// Directory for the journal, the CAs and the new talosconfigs.
+    ///
+    /// Each new rotation needs a new or empty directory. The journal contains both CAs, and ca.yaml is the new CA with its key.
+    ///
+    /// talosconfig is your new talosconfig, which lasts one year. ichor.talosconfig is the agent's, which lasts five years.
+    ///
+    /// previous.talosconfig, previous-ichor.talosconfig and previous-ca.yaml are the earlier ones. After --revert, the command
+    /// prints the steps that put them back.
+    ///
+    /// transition.talosconfig has the contexts previous and new. One of them always reaches a running machine, with
+    /// talosctl -e ADDRESS -n ADDRESS.
     #[arg(long, default_value = "ichor-rotate-ca", value_name = "DIRECTORY")]
     state: PathBuf,
     #[command(flatten)]

@@ -2,6 +2,14 @@
 //!
 //! Backups change no machine, so they take no cluster lock and continue during holds. A scheduled
 //! backup needs no write to the API server, which a full etcd database would refuse.
+//!
+//! The agent takes one backup at a time, across all clusters. It retries a scheduled backup until that succeeds, after a
+//! delay that doubles from 30 seconds to 16 minutes. An operation fails after three attempts. Deleting the operation stops
+//! its retries, but not an attempt that has started.
+//!
+//! An attempt is abandoned if `s3` or `recipients` changes before its upload. The Warning Event `BackupDestinationChanged`
+//! reports a new location or new recipients, and the Event `BackupsPruned` and the log name every deleted backup.
+//! A failure to prune never prevents a backup.
 
 mod attempt;
 mod failure;

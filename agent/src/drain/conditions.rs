@@ -1,5 +1,5 @@
 //! Publishes the standard Node conditions `DrainInProgress` and `Drained`, which Kubernetes defines
-//! since 1.37 and older API servers also store.
+//! since 1.37 and older API servers also store. They end when the agent uncordons the Node.
 
 use std::time::Duration;
 

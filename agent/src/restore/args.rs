@@ -30,18 +30,36 @@ pub struct RestoreArgs {
     pub(super) talosconfig: Option<PathBuf>,
     /// A snapshot or database file, s3://BUCKET/KEY, or s3://BUCKET/PREFIX/ for the newest backup there.
     /// Defaults to the newest data on the control planes.
+    ///
+    /// The source can be a backup from Ichor or talos-backup, a file from talosctl etcd snapshot, or a copy of
+    /// /var/lib/etcd/member/snap/db. Such a copy has no checksum, so only its structure is checked. Under a prefix,
+    /// uploads that Ichor did not verify and backups that are dated in the future are used only if there is nothing else.
     #[arg(long, value_name = "SOURCE")]
     pub(super) from: Option<String>,
     /// The age private key that decrypts the snapshot.
     #[arg(long, short, env = "ICHOR_AGE_IDENTITY", value_name = "FILE")]
     pub(super) identity: Option<PathBuf>,
     /// Directory for the journal and for unencrypted copies of the database.
+    ///
+    /// rescue-*.snap is a control plane's data. If etcd did not respond there, the copy can lack the last moments before a
+    /// crash. If the member has quorum, the copy is deleted again unless you confirm the restore.
+    ///
+    /// discarded-*.snap is rescued data that was newer than the restored snapshot, and may be the only copy of those changes.
+    /// damaged-*.snap is a database that failed verification.
+    ///
+    /// source.snap is the selected snapshot, and upload.snap is its copy for Talos. Each new plan overwrites both.
+    ///
+    /// A resumed restore rescues the remaining databases again, but restores the source that you confirmed. To restore
+    /// later writes instead, start again with a new directory.
     #[arg(long, default_value = "ichor-restore", value_name = "DIRECTORY")]
     pub(super) state: PathBuf,
     /// Rescue the data, run the checks and show the plan, without changing any machine.
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Keep the snapshot's revision. You must then reboot the workers.
+    ///
+    /// For etcd 3.6 and 3.7, the restore normally raises the revision. Old watches then fail with 410 Gone, which makes
+    /// kubelets and controllers reload their caches. Resource versions become 16-digit numbers.
     #[arg(long)]
     pub(super) no_bump: bool,
     /// How long to wait without progress.
@@ -53,6 +71,10 @@ pub struct RestoreArgs {
 
     /// Names or addresses of control planes that are powered off, and that you will wipe before
     /// reconnecting them.
+    ///
+    /// A machine in maintenance mode counts as wiped. Name it here anyway, and wipe its old disk, if other hardware has taken
+    /// its address or only its STATE partition was wiped. Members are matched by host name or address, so power off any
+    /// machine whose name you reuse.
     #[arg(
         long,
         value_delimiter = ',',
@@ -72,6 +94,14 @@ pub struct RestoreArgs {
     #[arg(long, help_heading = "Consent")]
     pub(super) rollback: bool,
     /// Continue although this check fails.
+    ///
+    /// rescue: each existing database can be copied.
+    ///
+    /// identity: the snapshot is from this cluster, judged by its Kubernetes CA if that is known.
+    ///
+    /// encryption: each machine can decrypt the snapshot's Secrets. KMS and 192-bit AES-GCM keys cannot be tested.
+    ///
+    /// version: the machines run the snapshot's etcd minor version, or the next one.
     #[arg(
         long,
         value_delimiter = ',',

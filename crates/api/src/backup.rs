@@ -17,6 +17,7 @@ pub const SPOOL_VOLUME: &str = "ichor-backup-spool";
 #[serde(rename_all = "camelCase")]
 pub struct BackupSpec {
     /// When to take backups, in the syntax of a CronJob, such as `0 */6 * * *` or `@daily`. Without it, backups are taken only on request and before upgrades.
+    /// Backups ignore maintenance windows, pauses and holds. After several missed times, the agent takes one backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(min = 1, max = 128))]
     pub schedule: Option<String>,
@@ -27,9 +28,11 @@ pub struct BackupSpec {
     /// The bucket that stores the backups. Changing it outside Git requires the RBAC verb `override`.
     pub s3: S3Bucket,
     /// The age public keys to encrypt to. Each matching private key can decrypt a backup. Changing them outside Git requires the RBAC verb `override`.
+    /// Use either X25519 keys or post-quantum keys, not both. SSH keys and age plugins are not supported.
     #[schemars(length(min = 1, max = 16), inner(length(max = 2048)))]
     pub recipients: Vec<String>,
     /// How many backups to keep. Scheduled backups, upgrade backups and each user's manual backups are counted separately. With `0`, none is deleted.
+    /// Manual backups without a recorded user are counted together.
     #[serde(default = "default_keep")]
     #[schemars(range(min = 0, max = 1000))]
     pub keep: i32,
@@ -44,6 +47,7 @@ fn default_keep() -> i32 {
 #[serde(rename_all = "camelCase")]
 pub struct S3Bucket {
     /// The URL of the store, without the bucket. Defaults to the AWS endpoint of the region.
+    /// The agent honors the environment variables `HTTPS_PROXY` and `NO_PROXY`, which the chart value `extraEnv` can set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(min = 1, max = 512))]
     pub endpoint: Option<String>,
@@ -61,11 +65,14 @@ pub struct S3Bucket {
     /// Addresses the bucket as a subdomain of the endpoint instead of as a path.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtual_hosted_style: bool,
-    /// The PEM certificates to trust for the endpoint. Defaults to the public certificate authorities.
+    /// The PEM certificates to trust for the endpoint, instead of the public certificate authorities. Give either a private
+    /// CA, or the store's own certificate, such as a self-signed one. The store's own certificate is then accepted whatever
+    /// its names and dates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(min = 1, max = 16384))]
     pub ca: Option<String>,
     /// A Secret with the keys `accessKeyID` and `secretAccessKey`. Requires the label `ichor.maesh.dev/credentials: backup`.
+    /// The agent never takes credentials from its environment or from instance metadata.
     pub credentials_secret_ref: SecretReference,
 }
 
@@ -118,6 +125,7 @@ pub struct BackupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub due_at: Option<Time>,
     /// The last 50 verified backups, newest first.
+    /// The agent refreshes the list from the bucket after each backup, and once an hour.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub verified: Vec<BackupRecord>,
 }

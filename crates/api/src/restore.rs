@@ -24,6 +24,8 @@ pub struct RestoreDetection {
     pub boots: Vec<RecordedBoot>,
     /// Set while work is held. To release the held work, set the annotation
     /// `ichor.maesh.dev/resume` to this token, which requires the RBAC verb `override`.
+    /// Each hold has a new token, so an earlier confirmation does not release a later hold. A hold after a
+    /// mere outage also ends when no work is pending, or when an unreachable control plane responds without having rebooted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<String>,
     /// The work that starts or continues when the hold is released.

@@ -2,6 +2,11 @@
 //!
 //! A restore creates a new etcd cluster. If a majority of the old members returns, both clusters
 //! accept writes. Talos reports no cluster ID, so the clusters are told apart by their members.
+//!
+//! Two cases are not detected. An agent that has no record of `discardedMembers`, and cannot reach the restored cluster,
+//! takes the old cluster for the only one and backs it up. Such a backup usually has a lower revision than the one before
+//! it. After a second restore on the same machine, old members can take over the restored cluster instead of forming their
+//! own. The discarded data then returns, and there is only one cluster.
 
 use std::collections::BTreeSet;
 

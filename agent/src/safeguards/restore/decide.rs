@@ -1,4 +1,11 @@
 //! Compares the record with the control planes, and updates the record and the hold. No I/O.
+//!
+//! A lower raft index always causes a hold. If every reachable control plane has rebooted outside Ichor, or none responds,
+//! a restore is only possible, so there is a hold only while work is pending.
+//!
+//! A power failure of the agent's own cluster causes no hold if it ends within 15 minutes of the last record, unless a
+//! removal, reset or join is pending. This requires a recorded index of at least 100,000, which a new or recently restored
+//! cluster lacks. Restoring the disks of all control planes to a state from those 15 minutes looks like such a failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 

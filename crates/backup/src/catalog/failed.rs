@@ -1,4 +1,6 @@
 //! Finds the objects that failed or interrupted backups left in the bucket.
+//!
+//! An object that the store received more than three hours from the time in its key is a user's copy, and is left alone.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;

@@ -1,4 +1,12 @@
 //! Chooses the objects to delete. No I/O.
+//!
+//! A crash or a failed request can leave an object without a manifest, and a verified backup can lose its manifest.
+//! The two look the same, so the newest `keep` of these objects stay, as do all from the seven days before the newest upload.
+//!
+//! When a cluster is bootstrapped again with the same secrets, etcd starts at a low revision. A backup with a higher
+//! revision than the newest one therefore has data that the cluster has lost, and is not deleted. An object without
+//! a manifest has no known revision. If the last verified backup before it has lost data, the object may have a later
+//! state of that data, so it is not deleted either.
 
 use std::collections::HashMap;
 
