@@ -2,6 +2,22 @@
 //!
 //! All checks use direct reads. Only `Alone`, which concerns every machine, uses the cache until the
 //! final check before a call.
+//!
+//! An input that cannot be read never counts as safe:
+//!
+//! | Unknown input | Result | Waiver |
+//! |---|---|---|
+//! | Ichor's objects, or a user's `override` permission | Admission rejects the request, and the agent sends nothing. | None |
+//! | The cluster lock's Lease | No operation starts. A holder that cannot renew stops. | None |
+//! | GitOps ownership | Admission rejects the write. | `override` |
+//! | A member's status or alarms | The member counts as unhealthy. | Remove that control plane |
+//! | The leader's raft index | Lag is measured against the most advanced reachable member. | None |
+//! | Another machine's `Ready` or `Schedulable` | That machine is not available, which can cause `LastWorker`. | `override` |
+//! | Another worker's health in a rollout | That worker counts toward `maxUnavailable`. | `resume --skip` |
+//! | Pods, PodDisruptionBudgets, `skipSelector` | The drain stops, as it does at an outdated budget status. | Edit the budget or `spec.drain` |
+//! | Storage objects that the agent may not read | `LocalData` | `accept-data-loss: "*"` |
+//! | The state of a volume, replica or pool | Its data counts as lost in a wipe. | `--accept-data-loss` |
+//! | The running configuration, or a patch | No configuration is applied. | Fix or delete the patch |
 
 pub mod last_worker;
 pub mod mode;

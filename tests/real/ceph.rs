@@ -1,6 +1,8 @@
 //! Ichor disrupts nothing that real Ceph calls unsafe, and every acknowledged object reads back.
 //!
 //! Each worker runs a monitor and an OSD. Talos, the kubelets and Rook are stand-ins.
+//!
+//! The monitors, manager and OSDs are those of Ceph 16, and its `ok-to-stop` judges each stop of a daemon.
 
 mod daemons;
 mod hosts;

@@ -1,6 +1,10 @@
 //! Ichor as pods in the real Talos cluster that it manages: `make cluster-test`.
 //!
 //! Each test has its own cluster. The agent runs with its default durations.
+//!
+//! The tests run Talos 1.13.9 and 1.14.1 with Kubernetes 1.33.4 and 1.34.3, and install Ichor by following the manual.
+//! Except in `readme`, a local release replaces the `make` commands. The tests of patches set
+//! `spec.configuration.settle` to one second. To add a test, call `scenario` in one of the modules.
 
 mod capacity;
 mod chart;

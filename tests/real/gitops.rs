@@ -1,4 +1,7 @@
 //! Tests overrides against real Gitea, with real Argo CD and with real Flux.
+//!
+//! The controllers sync under accounts that lack `override`. Each scenario compares the plugin's prediction with the
+//! result of a completed sync.
 
 mod argocd;
 mod flow;

@@ -1,4 +1,8 @@
 //! Enumerates each phase of each procedure, times each second request or fault, on each topology.
+//!
+//! The topologies are `single`, `all-purpose` (three control planes that run the workloads) and `dedicated` (three control
+//! planes and three workers). `make simulation FILTER=every_case TEST_FLAGS=--ignored` runs every case, and `ICHOR_CASES`
+//! limits that run to the names that match a regular expression.
 
 pub mod disturbances;
 pub mod procedures;

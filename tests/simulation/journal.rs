@@ -1,4 +1,12 @@
 //! The record of the simulation that runs on this thread.
+//!
+//! A journal has one line for each command, changed condition, fail point and Talos call that changes a machine, with the
+//! virtual time in minutes and seconds. After a case, the journal also shows a canceled rolling reboot and the start of one
+//! reboot, which check the predictions of `plan reboot`. The last line is a checksum of the time and order of all API writes
+//! and Talos calls.
+//!
+//! `ICHOR_JOURNALS` names a directory that receives the journal of each run, as `TEST.seed-SEED.HASH`. Equal journals have
+//! the same name.
 
 use std::cell::RefCell;
 use std::fmt::{Debug, Display, Write as _};

@@ -1,5 +1,14 @@
 //! Scenarios that need only the agent's logic. Each also checks all safety invariants, and that no
 //! secret appears in a log, an object, an Event or the output of a command.
+//!
+//! | In a scenario | Effect |
+//! |---|---|
+//! | `world.types(COMMAND)` | Runs the plugin or kubectl, with authorization and admission. Add `--context editor` or `--context viewer` for those roles. |
+//! | `world.create`, `world.edit` | Write an object directly, without admission. `world.submit` creates one with admission. |
+//! | `world.stop_at(POINT)` | Stops the agents at a fail point, until `world.start_agents`. |
+//! | `world.inject`, `world.heal` | Begin and end a partial failure, such as a hung API server. |
+//! | A patch with the text `breaks-now` or `breaks-after-boot` | Stops etcd or the kubelet, as `defects.rs` of the simulated machines describes. |
+//! | `fail_requests`, `world.bucket.set_fault`, `world.cut_power` | Inject a fault into the API, the bucket or a machine. |
 
 mod addresses;
 mod admission;

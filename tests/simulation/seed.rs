@@ -1,4 +1,11 @@
 //! The seed, which decides everything that varies in a simulation, and tests that run on several.
+//!
+//! The seed decides the latency of each request, the order of tasks, when the work begins, the machines' keys and IDs, and
+//! the inputs of a generated test. In `undisturbed.rs`, it also decides how fast the machines are. `make test` uses seed 0,
+//! and fixed seeds for generated tests.
+//!
+//! Seeding tokio requires `--cfg tokio_unstable`, which `.cargo/config.toml` sets. `RUSTFLAGS`, or `rustflags` for a
+//! target, replaces that setting and must include the flag.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

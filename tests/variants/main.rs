@@ -1,5 +1,7 @@
 //! Variants of the end-to-end tests, and those that take long or need their own cluster.
 //! Only `make proof` runs them. Each module with tests names the real program that it needs.
+//!
+//! That line has the form `Needs PROGRAM: reason.`
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers")]
 

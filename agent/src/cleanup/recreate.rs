@@ -2,6 +2,8 @@
 //!
 //! Kubernetes cannot undo a deletion, so the object is deleted and a copy is created. The copy is
 //! first saved in the TalosCluster's status, so that any leader can finish the work.
+//!
+//! The copy, in `status.takenBack`, keeps the record that a rollback needs.
 
 use ichor_api::cluster::{RemovalOutcome, TakenBack, TalosClusterStatus};
 use ichor_api::machine::{EntryState, MachineIdentity};

@@ -1,4 +1,7 @@
 //! Writes each cluster's TalosHistory from the watched objects. No other work waits for these writes.
+//!
+//! A change is written about five seconds late, so the plugin merges the history with the current objects. The agent
+//! never acts on the history itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
 //! Finds a pod that would block a drain, and that the cordon would not release.
+//!
+//! Every other drain is tried, because an operator may release its pod after the cordon.
 
 use ichor_api::common::{DrainOptions, MESSAGE, one_line};
 use ichor_api::machine::DrainPodStatus;

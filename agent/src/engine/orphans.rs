@@ -1,4 +1,8 @@
 //! Cleans up the locks and intents of operations that no longer run.
+//!
+//! The leader clears the lock of an object that is gone, unless another live agent took the lock for an irreversible
+//! step. That call might be in flight, so the lock must expire. An operation that has completed all its machines has
+//! no such call. That case is usual on a single node, where the reboot replaces the agent's pod.
 
 use ichor_api::operation::OperationMachine;
 use ichor_api::operation::OperationPhase::{Canceled, Complete};

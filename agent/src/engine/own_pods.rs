@@ -1,4 +1,7 @@
 //! Moves the agent's own pods, once a drain has evicted all other pods.
+//!
+//! If both replicas are on the Node, the standby moves first and takes over. A standby watches the election Lease, so
+//! the drain continues at once.
 
 use std::time::Duration;
 

@@ -3,6 +3,10 @@
 //!
 //! A short configuration trial withdraws the machine from the election, and Talos reverts the trial
 //! itself. The trial is never resent, because Talos would take the first as its rollback target.
+//!
+//! The agent records the address's link in `status.handover`, and the three-second trial assigns the address to the
+//! nonexistent link `ichor-handover`. If another client's request cancels Talos' revert, the agent restores the link
+//! after 30 seconds.
 
 mod request;
 

@@ -1,4 +1,15 @@
 //! Reads machines without listing them all in full, which transfers every configuration record.
+//!
+//! A removal, reboot or shutdown of one machine reads that machine, the control planes and a few workers, whatever the
+//! size of the cluster. These reads still grow with the cluster:
+//!
+//! - Rollouts, joins, replacements and the admission of a new TalosMachine list all machines. So does the last-worker
+//!   rule before it refuses an operation.
+//! - Each configuration change of a machine, and each update of the cluster's status, lists all machines' metadata.
+//! - A rollout lists all Nodes for each machine, a drain all VolumeAttachments, and a removal all PersistentVolumes.
+//!   The storage checks keep a reduced copy of each volume, each Longhorn replica and each pod that uses a claim.
+//! - Before an operation, the agent probes each unidentified TalosMachine that could take precedence over the target:
+//!   one that is older, or that Git manages while the target is not.
 
 use std::sync::Arc;
 

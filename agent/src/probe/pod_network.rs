@@ -1,4 +1,7 @@
 //! Opens TCP connections across the pod network of the agent's own cluster. It sends no data.
+//!
+//! The probe runs before and during a trial of network settings, with one end on the changed machine. Machines that
+//! have such a connection go first. A pod that has left, or whose other Node is not Ready, does not count.
 
 use std::io::ErrorKind;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Applies TalosConfigPatches to a machine, verifies its health, and reverts changes that break it.
+//!
+//! Immediate changes, trials and staged changes are sent separately, in that order. Both parts of a move between two
+//! forms of a setting are sent in one request. At most five machines receive a change at a time.
 
 mod admit;
 mod assess;

@@ -1,4 +1,8 @@
 //! Carries out a confirmed restore: wipe, bootstrap and confirm.
+//!
+//! The snapshot is uploaded to the first machine by name. A bootstrap with an unknown outcome is repeated only after two
+//! minutes. The last step compares a new snapshot with the source, clears restored alarms, and waits until all machines
+//! vote. It reboots the machines that have stopped trying to join.
 
 use std::collections::BTreeMap;
 use std::fs::File;

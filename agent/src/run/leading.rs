@@ -1,5 +1,9 @@
 //! Starts the controllers when this replica becomes the leader, and stops them safely when it no
 //! longer is.
+//!
+//! A leader steps down on SIGTERM, when it loses the election, or when it cannot list machines for a minute. It marks
+//! its locks and open intents `handed-over`, so that the next leader can take them at once, and then resigns. The
+//! process exits if stepping down hangs, or if the controllers are unresponsive for a minute.
 
 mod cut_off;
 mod heartbeat;

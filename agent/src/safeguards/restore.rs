@@ -4,6 +4,9 @@
 //! TalosCluster's status records the raft index and the control planes' boot IDs, and the snapshot
 //! carries that record. Always read the record before the machines: a record that is newer than
 //! the evidence would look like a restore.
+//!
+//! The comparison runs every 30 seconds, before the agent takes the cluster lock, and before each Talos call that
+//! changes a machine. A discarded etcd cluster is recognized by two of its member IDs.
 
 mod decide;
 mod evidence;

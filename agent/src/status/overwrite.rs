@@ -2,6 +2,8 @@
 //!
 //! Talos has no conditional write, so the agent detects such a write afterwards and applies it again
 //! together with the patches. Until then it is stored, encrypted, in the machine's status.
+//!
+//! A configuration above about 380 KiB, or one that cannot be encrypted, is kept only in memory.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;

@@ -2,6 +2,17 @@
 //!
 //! Each step that changes machines is an ordinary rollout: it fills `status.machines`, and the
 //! runner calls [`advance`] when they have all finished.
+//!
+//! | Step | Action |
+//! |---|---|
+//! | `Preflight` | Checks every machine, and then pulls all images on all machines. Changes nothing. |
+//! | `APIServer` | Upgrades the API servers one at a time. |
+//! | `Controllers` | Upgrades the controller manager, scheduler and kube-proxy image. Only an earlier release enters this step. |
+//! | `Kubelet` | Upgrades control planes, one worker, and then the rest. A control plane gets its remaining images too. |
+//! | `Manifests` | Applies Talos' manifests, and waits for their pods: first Flannel and kube-proxy, and then CoreDNS. |
+//!
+//! A machine has finished a step when its components have been ready with the new version for five seconds. After the
+//! upgrade of a control plane's kubelet, the agent waits up to 30 seconds for the static pods to restart.
 
 mod bootstrap;
 mod manifests;

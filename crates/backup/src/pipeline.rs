@@ -5,6 +5,8 @@
 //!
 //! The work of each thread is a plain function. Generic and async code would be compiled with the
 //! settings of the agent, which is optimized for size.
+//!
+//! The object is also encrypted to a temporary key, so that the agent can decode it without a recipient's private key.
 
 use std::fs::File;
 use std::io::{self, Read, Write};

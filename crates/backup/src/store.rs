@@ -1,6 +1,14 @@
 //! A bucket in an S3-compatible store, with static credentials only.
 //!
 //! Uses only the four requests that every store implements: list, and plain GET, PUT and DELETE.
+//!
+//! No request uses multipart uploads, chunked encoding, `x-amz-checksum` headers, tags or ACLs. For these services, the
+//! requests were only compared with the documentation, which leaves some points unconfirmed:
+//!
+//! - Cloudflare R2: its own bucket locks.
+//! - Backblaze B2: `Content-MD5`.
+//! - Hetzner: `Content-MD5`, the region's name and path-style addressing.
+//! - Google Cloud Storage: the region's name, and uploads with a signed header and `UNSIGNED-PAYLOAD`.
 
 mod cause;
 mod client;

@@ -1,4 +1,9 @@
 //! Implements `--rendered`: divides complete machine configurations into shared, role and host patches.
+//!
+//! A document or list goes into a shared patch only if it is equal as a whole. All `LinkAliasConfig` documents count as
+//! one, and so do all `KubeAuthorizerConfig` documents, because their order matters. A configuration that has
+//! `cluster.ca` beside `KubeNetworkConfig` or `KubeAPIServerConfig` is compared with the defaults of both Talos 1.13 and
+//! 1.14, so its patches are longer.
 
 mod base;
 mod load;

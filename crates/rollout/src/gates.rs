@@ -1,4 +1,4 @@
-//! Which work waits at which gate. `docs/development/rollout-gates.md` is generated from this table.
+//! Which work waits at which gate. The table in this crate's `README.md` is generated from this one.
 
 /// Why a change goes to a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

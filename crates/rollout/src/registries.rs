@@ -1,4 +1,7 @@
 //! Judges whether a machine can still pull images after a change of its registry settings.
+//!
+//! A probe fails after two errors that are at least 15 seconds apart, and `losses` then lists it as `ImagePull`. The
+//! canary's entries stay unconfirmed until every probe has a result.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! Determines which TalosCluster manages a machine, and detects duplicate TalosClusters.
+//!
+//! Talos reports no etcd cluster ID, so two TalosClusters are duplicates if they share a member ID.
 
 use ichor_api::machine::MachineIdentity;
 use ichor_api::{TalosCluster, TalosMachine, names};

@@ -1,4 +1,6 @@
 //! Names the branches of pull requests, and finds the pull requests of an object.
+//!
+//! The digests by which `override list` finds a pull request are salted with the object's UID.
 
 use ichor_api::cluster::OverrideRecord;
 use k8s_openapi::jiff::SignedDuration;

@@ -2,6 +2,13 @@
 //!
 //! A pull request holds the change of one command, so that command's description covers its whole
 //! diff. An open one is reused only if that stays true.
+//!
+//! | An open pull request for the object | Result |
+//! |---|---|
+//! | Has exactly this change | Nothing is pushed. An override adds the prefix `[override]`. |
+//! | Sets the same fields to other values | The plugin pushes to it, and rewrites its description. |
+//! | The same, but it is an `[override]` or was opened manually, and the new change is no override | A separate pull request |
+//! | Changes anything else, including in commits that a user added | A separate pull request |
 
 use super::branch::{self, OVERRIDE, is_about, is_override, lists, mark};
 use super::{Access, Change, Checkout, Error, Host, Prepared, PullRequest, Remote, Work, checkout};

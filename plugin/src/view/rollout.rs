@@ -1,4 +1,6 @@
 //! Reads the machines, the message and the remaining time of one rollout.
+//!
+//! The remaining time excludes `spec.rollout.delay` and other waits between machines.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,7 @@
 //! Limits the nodes that run at a time. Overloaded control planes lose their leases and restart,
 //! which adds more load.
+//!
+//! At most seven nodes run for every two cores, one for every 2 GB of memory, and 14 in all.
 
 use std::sync::{Condvar, Mutex};
 use std::time::Duration;

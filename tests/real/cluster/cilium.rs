@@ -1,4 +1,8 @@
 //! Ichor on Cilium, with KubePrism, without kube-proxy, and behind the shipped network policies.
+//!
+//! The PostgreSQL client uses a NodePort on the virtual IP, and starts `psql` with a limit of three seconds for each
+//! write. Besides the switchover, the client reports a pause if the virtual IP moves during a write, or if other clusters
+//! take the CPU and `psql` misses its limit.
 
 use std::time::Instant;
 

@@ -1,4 +1,8 @@
 //! Finds the damage that waits for the next boot, pod or connection. It uses only Talos and Kubernetes.
+//!
+//! After each wrong patch and its correction, the judge starts a pod with a new image on each Node, and resolves a name
+//! from it. The judge also reboots a control plane, and compares each Node's labels, taints and address, admission, and
+//! new connections between Nodes with their earlier state.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,12 @@
 //! Real Longhorn on three workers, with volumes of one, two and three replicas.
+//!
+//! The manager, webhooks, engines and replicas of Longhorn 1.12.0 are real. iSCSI, CSI, file systems and the wipe are
+//! imitated. The volumes are attached or detached.
+//!
+//! The tests upgrade Talos, reboot two machines with a power cut during the rebuild, and remove and reinstall a machine
+//! with the commands from `why` and the manual. The judge writes through each engine's socket, and reads all blocks at
+//! the end. It also reports a drain beside a degraded volume, and an offline volume that has several replicas. As a
+//! control, a removal with `--accept-data-loss` must make the judge report lost blocks.
 
 mod attacher;
 mod judge;
@@ -96,7 +104,7 @@ async fn wipe(cluster: &Cluster, worker: &str) {
 
 /// Runs the commands under `heading` in the manual for `worker`.
 async fn follow_manual(cluster: &Cluster, heading: &str, worker: &str) {
-    let commands = docs::section("docs/reference/removal.md", heading).unwrap();
+    let commands = docs::section("docs/storage.md", heading).unwrap();
     run(cluster, &commands.join("\n").replace("worker-1", worker)).await;
 }
 

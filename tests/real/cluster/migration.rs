@@ -1,4 +1,6 @@
 //! Brings a running node into manifests with one pipe, and rebuilds its configuration from them.
+//!
+//! The import must send nothing to the node, and `config render` must reproduce the node's configuration.
 
 use std::time::Instant;
 

@@ -1,6 +1,15 @@
 //! One random fault at a time during rolling reboots, trials or an upgrade, while a client writes.
 //!
 //! `ICHOR_SEED` selects the faults, their nodes and their times.
+//!
+//! Each test injects five faults, prints its seed and timeline, and checks that:
+//!
+//! - No acknowledged write is lost.
+//! - Ichor disrupts no control plane while another has been faulty for a minute.
+//! - `why` names a fault that has lasted two minutes, and its first command destroys nothing.
+//! - The work finishes automatically, or after the printed `resume` for a reverted trial.
+//!
+//! To repeat the faults of a seed, run `make cluster-test FILTER=random_faults::trials ICHOR_SEED=1`.
 
 use std::cell::RefCell;
 use std::time::{Duration, Instant};

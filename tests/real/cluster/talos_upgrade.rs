@@ -1,4 +1,8 @@
 //! Upgrades real Talos from 1.13 to 1.14 under the agent's own pods.
+//!
+//! In `one_commit`, clients write to the API and to PostgreSQL throughout an upgrade of Talos and Kubernetes, and no
+//! acknowledged write may be lost. The test prints the duration and the longest pauses. With `ICHOR_EXAMPLE_PATCH=1`, it
+//! first adds the patch `api-server-shutdown`, and measures the idle CPU for a minute before and after that.
 
 use std::time::Instant;
 

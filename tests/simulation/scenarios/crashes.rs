@@ -1,4 +1,9 @@
 //! Stops the agents at each fail point, and checks that the procedure ends without repeating a call.
+//!
+//! Together with `upgrade_faults/talos.rs`, these tests cover every fail point of the controllers. The same pod and another
+//! pod take turns to resume the work. For removals, reboots, patches and joins, the shard `crashes` tries both at every
+//! point, and combines each point of a removal with seven faults. `make test` runs a quarter of those combinations and of
+//! the points of `replace`. In the join of `approve --replace-member`, it stops only before and after the call to Talos.
 
 mod removal;
 

@@ -1,5 +1,7 @@
 //! No sequence of removals, reinstallations, renames and reboots destroys the last copy of a volume,
 //! or takes the last healthy replica offline.
+//!
+//! The shard `data` tries every sequence of three.
 
 mod advice;
 mod directories;

@@ -1,4 +1,7 @@
 //! Long runs in which nobody watches the cluster.
+//!
+//! The shard `unattended` runs a year on an untidy cluster with the Flux example's settings, monthly upgrades and faults,
+//! two bad releases and two bad patches. It also runs 16 seeded random runs.
 
 use std::time::Duration;
 

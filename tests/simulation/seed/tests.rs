@@ -1,4 +1,7 @@
 //! A seed repeats its run, and the scenarios pass on other seeds than those of `make test`.
+//!
+//! `make test` compares the journals of a few cases, and the shard `repeats` those of all scenarios. The shard `seeds` runs
+//! the whole simulation on three random seeds, and the shards `seeds-undisturbed-*` run `undisturbed.rs` on 200.
 
 use std::collections::BTreeSet;
 use std::process::Command;

@@ -1,4 +1,26 @@
 //! The properties that hold in every simulation. Each has a test that violates it.
+//!
+//! - Safety: Ichor disrupts a control plane only alone, and at most `maxUnavailable` workers. A shutdown counts until
+//!   its operation is complete, and afterwards only for a rollout over the same role. It never breaks quorum or stops
+//!   the last of several API servers, even to repair a machine.
+//! - Safety: No reboot, shutdown, reset or installation is sent twice in one boot. No wipe is unrequested, and no
+//!   reboot achieves nothing.
+//! - Safety: Kubernetes components stay within the supported version skew, a backup precedes a new minor version, and
+//!   after a reported success every component has its target version.
+//! - Safety: A release or patch that damages a Ready Node reaches no further machine, unless a user skips or removes
+//!   the damaged one, or accepts its loss.
+//! - Liveness: After the faults end, the cluster converges. The simulated user waits for the alert `IchorNeedsAction`,
+//!   and then runs the first command of `why` with the documented roles. Without an alert, that user only ends their
+//!   own pause, cancellation or manual reboot. A transient fault needs no command.
+//! - Liveness: `why` never exits with 0 while work is stuck, prints a command that is refused, or advises skipping or
+//!   removing a healthy machine.
+//! - Safety: No secret appears in an object, an Event, the output of a command or, in the scenarios, a log.
+//! - Agreement: `plan reboot` predicts the agent's verdict and the order of a rollout at the end of every case, and the
+//!   waits of reboots and rollouts before each command of the user. `agreement.rs` also covers removals.
+//! - Agreement: `plan upgrade` never prints "Start: now" for a blocked upgrade. `assessment.rs` closes each gate, and
+//!   compares the agent with that plan, with a rollback's prompt and with a patch's announced start.
+//! - Agreement: `why`, `why OBJECT`, `status`, `history` and the metrics report the same verdict, and the same state,
+//!   cause and machine count for each change. In `undisturbed.rs`, no kind of work ever needs action.
 
 mod tests;
 

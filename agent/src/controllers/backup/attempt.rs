@@ -1,4 +1,12 @@
 //! One backup attempt: list, snapshot, verify, upload, read back, write the manifest and prune.
+//!
+//! Housekeeping never prevents a backup:
+//!
+//! - Other objects under the prefix are ignored.
+//! - A backup whose manifest cannot be read, for example in an archive storage class, is not pruned. The Warning Event
+//!   `BackupsSkipped` names it.
+//! - If a deletion is refused, the other old backups are still deleted, and `BackedUp` has the reason `PruneFailed`.
+//! - If listing is denied, the agent relies on the TalosCluster's status, prunes nothing, and records `BackupsSkipped`.
 
 use std::sync::Arc;
 use std::time::Duration;

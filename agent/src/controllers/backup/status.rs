@@ -1,4 +1,6 @@
 //! Maintains `status.backup` and the `BackedUp` condition of a TalosCluster.
+//!
+//! If the status update after a successful retry fails, `BackedUp` stays `False` until the next backup.
 
 use ichor_api::backup::{BackupRecord, BackupStatus};
 use ichor_api::conditions::{BACKED_UP, BackupReason as Reason};

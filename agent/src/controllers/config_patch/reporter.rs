@@ -2,6 +2,8 @@
 //!
 //! One machine's progress changes the status of all its patches. A new result is written at once,
 //! and mere progress at a limited rate, so that writes do not grow with patches times machines.
+//!
+//! A new `Ready` reason or a failed machine appears in the status within about five seconds.
 
 use std::collections::{BTreeMap, HashSet};
 

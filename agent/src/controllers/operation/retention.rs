@@ -1,4 +1,11 @@
 //! Deletes finished operations after their retention period.
+//!
+//! These operations are kept for longer, and checked again once a day:
+//!
+//! - One that Argo CD or Flux manages, or whose GitOps ownership cannot be read.
+//! - A named one with Argo CD's tracking annotation, Flux's labels, a Helm release or an owner reference.
+//! - A failed automatic upgrade to the current target, and the backups of a running upgrade.
+//! - One whose Talos call, installation, reset or configuration revert is unresolved.
 
 use std::time::Duration;
 

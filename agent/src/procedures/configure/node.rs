@@ -1,4 +1,6 @@
 //! Sets the labels and taints that a worker's kubelet is not permitted to set.
+//!
+//! Such a label is not sent to Talos. A taint is sent too, so that a new Node registers with it.
 
 use std::collections::BTreeSet;
 

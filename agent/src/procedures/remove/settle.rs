@@ -1,4 +1,8 @@
 //! Determines the outcome of a removal's Talos call from the machine and etcd. No I/O.
+//!
+//! A machine that reboots after leaving etcd is reset only if it cannot rejoin: another control plane does not list it,
+//! and its etcd service has failed, finished or is crash-looping. Talos tries to join only before that service first
+//! starts in each boot.
 
 use ichor_api::conditions::{BlockedReason, IntentStep, RemovalStep};
 use ichor_api::names;

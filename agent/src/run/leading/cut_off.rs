@@ -1,4 +1,7 @@
 //! Ends the term of a leader that cannot reach most machines. The fault is probably on its own Node.
+//!
+//! The leader yields to a Ready replica on another Node once the Talos API of most Ready Nodes has been unreachable for
+//! two minutes. That happens at most once an hour, and never during a trial or an unresolved call.
 
 use std::time::Duration;
 

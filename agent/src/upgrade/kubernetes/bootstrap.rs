@@ -1,6 +1,8 @@
 //! Applies the bootstrap manifests that Talos generates. Talos itself only creates missing objects.
 //!
 //! Nothing is ever deleted, and objects that another tool manages are only reported.
+//!
+//! Like `talosctl upgrade-k8s`, the agent uses server-side apply as the field manager `talos`.
 
 mod object;
 

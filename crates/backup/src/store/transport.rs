@@ -1,6 +1,8 @@
 //! Signs and sends requests. They time out on lack of progress, not after a total duration.
 //!
 //! `object_store` only signs. Its client rejects valid keys such as `a//b`, and cannot send `Content-MD5`.
+//!
+//! A store that has accepted an upload has one minute to respond, plus two minutes for each MiB, and at most 18 minutes.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _};

@@ -2,6 +2,10 @@
 //!
 //! The core makes every decision. [`world`] is the truth, and [`agent`] reports it to the core as the
 //! agent would. A minute passes after each event, in which at most one machine changes.
+//!
+//! The search plays every sequence of three changes and faults, or four in the shard `models`, on 1, 3 and 3+3 machines
+//! with `maxUnavailable: 1`. Visible damage must not spread, its undo must pass, ordinary work must pass no gate, and good
+//! changes must finish. An undo that restarts something is checked only while all machines have power.
 
 mod agent;
 mod applications;

@@ -1,6 +1,9 @@
 //! Undoes an upgrade: requests the return of the machines, cancels the upgrade, and sets the spec back.
 //!
 //! The return comes first, so that Git cannot delay it. Repeating the command completes the other steps.
+//!
+//! The earlier versions and installers come from the history. A machine that the upgrade reaches during the prompt
+//! returns too. A version that the spec does not have when it is set back stays absent.
 
 mod requests;
 

@@ -1,4 +1,6 @@
 //! Adds to an upgrade's plan its timing, and the checks that the agent makes before each reboot.
+//!
+//! The agent does not repeat the passing health checks of an idle cluster, so a plan can report them as `Not checked`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
 //! A correction reaches the machine that its patch has broken, without another command.
+//!
+//! The shard `repairs` corrects each class of setting at each phase.
 
 use ichor_fake_talos::Fault;
 use ichor_fake_talos::TalosVersion::V1_14;

@@ -1,5 +1,9 @@
 //! Undoes the last upgrade or patch of a cluster with a random past, at a random phase.
 //! The expected state comes from the simulated machines, never from Ichor's records.
+//!
+//! The past has one to three changes, and the command may be killed after any write. The machines and the spec must
+//! return as the preview said, and no other machine may restart. For patches in Git, the shard `undo-patches` runs each
+//! phase end to end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,13 @@
 //! A Kubernetes cluster on [real Talos nodes](crate::real_talos), with real kubelets, static pods,
 //! kube-proxy, Flannel and CoreDNS. The control planes also run workloads, and share a virtual IP.
+//!
+//! The cluster differs from production in these ways:
+//!
+//! - Nodes cannot be wiped, so a removal ends with a power-off and `skip-reset`.
+//! - CPU and memory limits are not enforced, and kube-proxy uses iptables.
+//! - All images are assembled from Go modules and packages, and the plugin is a debug build.
+//! - Talos 1.13 runs etcd 3.6.16 instead of 3.6.12, and the containerd of Talos 1.14.
+//! - Flannel's daemon is real, but a small program replaces its CNI plugin. CoreDNS has only the plugins that Talos uses.
 
 mod fault_command;
 mod install;

@@ -1,4 +1,15 @@
 //! A test cluster for manual use: `playground up` runs it, and `playground ctl` controls it.
+//!
+//! The playground differs from a real cluster in these ways:
+//!
+//! - The machines share one API server, so they have no `status.apiServer`, and `plan upgrade` mentions no virtual IP.
+//! - Machines reject unknown configuration fields, but accept some values that Talos rejects.
+//! - Machines can pull any version of an image, except the generic installer of Talos 1.14.
+//! - Gateways, name servers and mirrors in `203.0.113.0/24` do not respond, and the network drops frames above 9000
+//!   bytes. Each machine has the link `eth0`.
+//! - A mirror is checked only if a pod uses its registry. To try a mirror of `docker.io`, first run
+//!   `kubectl run web --image nginx`.
+//! - The trial of a new `clusterDNS` sends real DNS queries from the host.
 
 mod backups;
 pub mod command;

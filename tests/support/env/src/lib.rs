@@ -4,6 +4,19 @@
 //! a spare in maintenance mode with an unapproved TalosMachine, approved workers, no cordoned Nodes
 //! and a free lock. The spare differs between tests, because a machine that one test removes
 //! becomes the next test's spare.
+//!
+//! When you write such a test:
+//!
+//! - In `e2e`, use a bed from `beds.rs`; `make e2e` fails if a fifth one starts. In `variants`, use `BED`, other options,
+//!   or `SharedBed::own` for a bed that no other test uses.
+//! - Undo your changes. Tests with equal options share a bed and run in name order, between those that call `run_first`
+//!   and `run_last`. The bed is replaced after a failure.
+//! - Run the plugin through `Bed::kubectl()` or the playground, which point it at the mock Image Factory.
+//! - Check a transient state in `env.history`. To act during one, prolong it with a fault or a fail point.
+//! - Check that nothing happens with `env.stays`, which waits until the agent has reconciled.
+//!
+//! Four beds run at a time in `e2e`, and three elsewhere. Set `ICHOR_BEDS` to change that, and `ICHOR_BED_STATE` to a
+//! directory to keep their logs. `target/e2e-times.txt` lists the duration of each test.
 
 #![allow(missing_docs, clippy::expect_used, reason = "test helpers")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails there")]

@@ -1,5 +1,8 @@
 //! A Kubernetes API server in memory, for every test that needs no real one. It has RBAC and
 //! admission, but applies no schemas. `make contract` compares it with kube-apiserver.
+//!
+//! In a unit test, `Api::put` and the builders in `objects` store objects, `Api::fail` and `Api::intercept` inject faults,
+//! and `Api::requests` lists what the client sent. Add missing behavior to this crate and to `make contract`.
 
 #![allow(
     clippy::unwrap_used,

@@ -2,6 +2,9 @@
 //!
 //! Real etcd writes the database. A simulated machine serves it to both sides in Talos' chunk size.
 //! Both compress at level 1.
+//!
+//! A backup misses its goal because it does more than the pipe. It hashes the snapshot, writes an encrypted temporary copy,
+//! checks every page of that copy, decodes and hashes its own output, and downloads the upload. No single step dominates.
 
 use std::error::Error;
 use std::fs::{self, File};

@@ -4,6 +4,8 @@
 //! through the proxy. The report also shows the API server's own count for pods,
 //! PodDisruptionBudgets and Nodes: each eviction lists budgets and updates one, retries on
 //! conflicts with other evictions, and triggers the disruption controller.
+//!
+//! The 200 Ready pods run no containers, so real drains take longer.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,6 @@
 //! Enlarges a test cluster with unapproved TalosMachines.
+//!
+//! They are newer than the real machines.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,8 @@
 //! Benchmarks a rolling reboot against the ideal schedule and a serial kubectl loop.
+//!
+//! The cluster runs a Deployment of 100 pods. The serial loop runs `kubectl drain`, a power cycle and `kubectl uncordon` on
+//! three workers, and its time is scaled to 50. Ichor exceeds the ideal schedule because it confirms each machine's health,
+//! and checks and drains the next machine, between two boots. The machines of a batch also start one after another.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -2,6 +2,18 @@
 //!
 //! Each size has its own test cluster. The clusters start together and their steady states are
 //! measured together. Measured rollouts run one at a time, because they compete for the CPU.
+//!
+//! `machines` and `patches` run one agent for each cluster, with the Deployment's environment, the webhook, leader election
+//! and default durations. `spec.configuration.settle` is 2 seconds in `machines`, and 10 seconds in `patches`.
+//!
+//! - Each patch sets two sysctls. One targets all machines, every fifth the control planes, and the rest the workers.
+//! - A rollout lasts from the first write until every machine runs with the values and every patch is `Ready`. After four
+//!   minutes, it is reported as `unfinished`.
+//! - A steady state is measured for 60 seconds, the interval between health checks of a worker, after a pause of 15 seconds.
+//! - API requests include watches and Lease renewals. Peak memory is that of the phase.
+//! - Standard error shows each phase with the agent's process ID, and its most frequent API requests and Talos calls.
+//!
+//! For a shorter run, pass options such as `--machines 10,50` and `--seconds 10`.
 
 mod admission;
 mod cluster;

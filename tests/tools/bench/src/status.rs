@@ -1,4 +1,6 @@
 //! `kubectl-ichor status` against `kubectl get` of the same objects.
+//!
+//! Memory is the peak resident size. That is mostly the program's code, and varies with how the kernel cached the file.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
 //! Chooses the image that an operation installs on a machine. No I/O.
+//!
+//! The installer in the machine configuration supplies only its registry, and only if it names the running schematic.
 
 use ichor_api::conditions::UpgradeReason;
 use ichor_api::installation::{InstallReason, Installation};

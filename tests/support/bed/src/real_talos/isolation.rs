@@ -1,4 +1,8 @@
 //! Runs a program in the lab's namespaces and verifies that the host is unaffected.
+//!
+//! The lab has no route to the host or the internet. Each node's root is a tmpfs, because Talos unmounts its root when it
+//! exits. Nodes get copies of the host's sysctls and their own cgroup, and cannot set the clock or load kernel modules.
+//! A test fails if the host's sysctls, mounts or clock changed while it ran, even if another program changed them.
 
 use std::collections::BTreeMap;
 use std::fs;

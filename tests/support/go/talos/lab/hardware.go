@@ -17,6 +17,18 @@ import (
 
 // hardware supplies what a container lacks: a UUID, a power switch and an installer. It acts only
 // after Talos has authorized a call and refused it because of the container.
+//
+//   - Reboot: Talos runs its shutdown sequence, has no power for ten seconds, and starts with the same
+//     STATE and EPHEMERAL. The mode is ignored. Talos reports the stage `shutting down` instead of
+//     `rebooting`, and the uptime is the host's.
+//   - Shutdown: the same, but the node stays off.
+//   - LifecycleService/Upgrade: returns exit code 0, and the next boot uses the Talos version that the
+//     image names. The image pull before it is real.
+//   - Get of SystemInformation: returns a fixed UUID.
+//
+// No installer runs, so nothing validates the configuration for the new version, and machined's log has
+// no installation for the agent to find after a lost response. There is no boot loader, fallback boot,
+// kexec or wipe. The schematic comes from a fixed /etc/extensions.yaml.
 type hardware struct {
 	uuid string
 	// The node's directory, where tests/support/bed/src/real_talos/power.rs reads the files `button` and

@@ -1,6 +1,9 @@
 //! Samples the latency of admission at a fixed rate.
 //!
 //! The reviews are of an invalid patch, so each denial proves that the webhook responded.
+//!
+//! Three requests are sent ten times a second: a dry run of the patch through the API server, the same review directly to
+//! the webhook, and a dry run of a ConfigMap as a control.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
