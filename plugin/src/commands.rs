@@ -91,6 +91,17 @@ pub enum Command {
     Export(export::ExportArgs),
     Report(report::ReportArgs),
     /// List the flags that every command accepts
+    ///
+    /// Put these flags after the plugin name, as in: kubectl ichor --context prod status.
+    ///
+    /// If `KUBECONFIG` lists several files, the first value wins. There is no in-cluster fallback. The kubeconfig's
+    /// `proxy-url` (HTTP or SOCKS5) takes precedence over `HTTPS_PROXY`, and a static token or certificate over a
+    /// credential plugin. A credential plugin with `interactiveMode: Always` requires a terminal. Suggested commands
+    /// repeat your flags, and are quoted for bash and zsh. A duration is `90s`, `12h`, `7d` or seconds, but
+    /// `--request-timeout` accepts no days.
+    ///
+    /// Name an object as NAME or KIND/NAME, where KIND is `tcl`, `tm`, `tcp`, `top` or the full name of the resource. To
+    /// select a TalosCluster, use `--of`, because `--cluster` selects a cluster of the kubeconfig.
     #[command(after_help = examples!("options"))]
     Options,
     Completion(completion::CompletionArgs),
@@ -120,6 +131,11 @@ pub enum OverrideAction {
     /// Same as upgrade --override
     Upgrade(upgrade::UpgradeArgs),
     /// Check whether you have permission to override, and when a GitOps sync would revert the change
+    ///
+    /// Exits with 3 if you lack the verb override. Run this first, because pause, resume and commands with --yes only
+    /// warn that a sync will overwrite the change.
+    ///
+    /// In JSON, `may` covers only the verb `override`, and `missing` lists the other verbs that you lack.
     #[command(after_help = examples!("override check tcp/kubelet"))]
     Check {
         /// The object to check. KIND defaults to talosmachine. If omitted, checks the permission for all TalosMachines in the namespace
@@ -127,6 +143,13 @@ pub enum OverrideAction {
         object: Option<Object>,
     },
     /// List recent overrides, whether the machines and Git have them, and whether the sync is paused
+    ///
+    /// MACHINES counts the machines that have the change, or still have a deleted patch. For a TalosMachine, it is its
+    /// state. GIT is the state of the pull request, or none if you used kubectl or edited Git yourself. SYNC is active, paused
+    /// or manual. It is none until a sync adopts a new object, and unknown without the role ichor-gitops-reader.
+    ///
+    /// In JSON, `git` is `open`, `merged`, `closed`, `none` or `unknown`. `settled` is also true after a sync has
+    /// overwritten the override, so read `state`.
     #[command(after_help = examples!("override list -A"))]
     List {
         /// Include all namespaces

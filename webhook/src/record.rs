@@ -4,6 +4,8 @@
 //! override leaves a Warning Event and an entry in `status.overrides` of the TalosCluster. The
 //! deletion of a TalosMachine leaves `status.removal.requestedBy`, and `lastWorkerWaivedBy` if it
 //! overrode that rule. A new operation gets `status.admission`. Failures are logged and counted.
+//!
+//! A reboot or shutdown under an override leaves one Event on the TalosOperation and one on the TalosMachine.
 
 mod audit;
 mod digests;

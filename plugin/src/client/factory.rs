@@ -1,4 +1,5 @@
 //! A client for the Talos Image Factory, which builds installers from schematics.
+//! The client honors `HTTPS_PROXY`, and follows no redirects.
 
 mod schematic;
 

@@ -36,6 +36,10 @@ use crate::watch::wait;
 /// Creates the TalosMachine, directly or by pull request, then continues with approve. --yes accepts the fingerprint that the machine reports.
 ///
 /// After a pull request, run the command again, or add -w to wait for the merge. A client dry run prints the manifest.
+///
+/// The RBAC verb `approve` is required unless the machine already runs as a Node. If the Nodes do not show which case
+/// applies, the command only warns that you lack the verb. `-o json` prints the AuditRecord of the approval, preceded by
+/// one with the action `add` for a change in Git.
 #[derive(Args, Clone, Debug)]
 #[command(
     after_help = examples!("add worker-4 --address 10.0.0.24 --role worker", "add cp-4 --address 10.0.0.14 --role controlplane --no-approve")

@@ -14,6 +14,9 @@ use crate::ui::io::Io;
 /// Approve machines to join their cluster
 ///
 /// Opens a pull request if they are managed from Git; -w also waits for its merge. --yes accepts the fingerprint that a machine reports.
+///
+/// On a terminal, `approve` and `reject` offer an override for a managed machine. They never overwrite a concurrent
+/// change.
 #[derive(Args, Clone, Debug)]
 #[command(
     after_help = examples!("approve cp-4", "approve cp-4 --override", "approve cp-3 --replace-member")

@@ -30,6 +30,10 @@ use crate::view::rollout::Machines;
 /// Cancel an operation, a removal or a join
 ///
 /// Machines that have already changed stay as they are. To return them too, use undo.
+///
+/// Canceling an operation deletes it. The name of one machine does not select a rollout of several. Canceling a join
+/// removes `spec.join` or, if Git manages the machine, rejects the machine in a pull request. A join cannot be canceled
+/// once the configuration may have been sent.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("cancel reboot-demo-x7k2p", "cancel worker-1"))]
 #[command(mut_arg("of", |of| of.conflicts_with("name")))]

@@ -30,6 +30,21 @@ use crate::view::check::{Base, Finding, Report, Step, failure_in_markdown};
 /// Check manifests, and show what merging them would do
 ///
 /// Needs no cluster, credentials or network, and changes no file. Exits with 4 if the change would be refused or blocked.
+///
+/// Pass each TalosCluster together with its machines, in one directory or kustomization for each cluster. Without a
+/// kustomization, subdirectories are included. The command ignores the objects of other projects, `.sourceignore`, and
+/// the filters, patches and variables of a Flux Kustomization or an Argo CD Application. It assumes that the GitOps
+/// account has the role `cluster-admin`, and prints no value of a patch.
+///
+/// Exits with 1 if the input is unreadable, or if neither revision has an Ichor object. If only the earlier revision is
+/// unreadable, your files are still validated. `--from` needs that revision in the clone, and cannot be used with stdin.
+///
+/// In JSON, each of `findings` has a `severity` (`Refused`, `Blocked` or `Warning`), an `object`, a `message` and, if
+/// known, a `file`, `line` and `command`. For a value from an inline or JSON patch of Kustomize, the file is that of the
+/// base. Each of `changes` has an `object`, a `description`, `machines`, `settings`, the cause in `irreversible`, and an
+/// `effect`: `None`, `Trial`, `Restart`, `RebootRequired`, `Reboot` or `Wipe`. Each of `notChecked` has a `subject` and
+/// its `objects`. `incomplete` is true if the merge can disturb machines in a way that `changes` does not list. The
+/// top-level `objects` is a count, and `from` has the `reference` and `commit` of the earlier revision.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("check talos/demo", "check talos/demo --from origin/main --markdown"))]
 pub struct CheckArgs {

@@ -30,6 +30,10 @@ use crate::watch::wait;
 /// Check the Ichor installation and suggest fixes
 ///
 /// Exits with 4 if a check fails or its result is unknown. Warnings do not change the exit code.
+///
+/// Tests the webhook with a dry run, and compares the Talos CAs of the join Secret and the talosconfig if you may read
+/// both. A check that you lack permission for is unknown. In JSON, `state` is `Ok`, `Warning`, `Wrong` or `Unknown`, and
+/// `commands` is omitted if there are none.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("doctor", "doctor --timeout 0"))]
 pub struct DoctorArgs {

@@ -20,6 +20,9 @@ use crate::ui::io::Io;
 /// Print a cluster's objects as manifests for Git
 ///
 /// Prints the TalosCluster with its TalosMachines and TalosConfigPatches, without status, tracking labels and one-time consents. Secrets are not included, and neither are the objects that Argo CD or Flux applies.
+///
+/// Omits objects that are being deleted, and `paused: false`, with which a sync would end an emergency pause. Of Ichor's
+/// annotations, keeps only `skip-reset`, `skip-storage-wait`, `ignore-storage` and `may-be-off`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("export demo --only machines,patches"))]
 pub struct ExportArgs {

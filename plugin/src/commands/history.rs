@@ -17,6 +17,23 @@ use crate::ui::io::Io;
 use crate::view::history::{report, table};
 
 /// List recent and unfinished changes, with their results and causes
+///
+/// Reads the TalosHistory, which is deleted with its cluster, and which an etcd restore returns to the time of the
+/// snapshot.
+///
+/// STARTED is in local time on a terminal, and in UTC on a pipe. In STATE, `superseded` means that a new target or edit
+/// took over, and `not seen again` that a machine was reset but did not reappear. MACHINES counts the finished and the
+/// targeted machines. DETAILS has the last problem that paused the change, lasted a minute or was undone, then the users,
+/// the change that this one undoes, and a patch's settings. A patch has no user, but its override does.
+///
+/// Messages are cut at 240 bytes, and lists at 480. `history MACHINE` includes every change whose list was cut, because
+/// the machine may be among the omitted names. Cluster deletions, machines that the agent never identified, and an
+/// unchanged patch that reaches another machine are not listed.
+///
+/// JSON entries are ordered by their end, newest first. Select them by `type`. `change` is the record in the
+/// TalosHistory. `outcome` is empty for an unfinished change, and `TakenBack` for a canceled removal. `requestedBy` is
+/// `system:ichor:automatic` for the agent. For a rollout, `machine` is null, and `done`, `skipped` and `remaining` list
+/// the machines. These lists can be partial or absent once the operation is deleted.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("history --since 12h", "history worker-1"))]
 #[command(mut_arg("of", |of| of.conflicts_with("name")))]

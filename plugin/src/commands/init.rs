@@ -28,6 +28,10 @@ use crate::watch::wait;
 /// Generate the objects for a running Talos cluster
 ///
 /// Generates a TalosCluster, and a TalosMachine for each Node, in the namespace ichor-clusters unless -n is set.
+///
+/// Skips existing objects, and reads no Secret's data. Requires `list` on Nodes and Ichor resources in all namespaces,
+/// and `get` on the generated objects. `--apply` adds `create`, and `--observe` adds `get` on an existing cluster's
+/// talosconfig Secret. To offer the patch `api-server-shutdown`, the command must list the pods in `kube-system`.
 #[derive(Args, Clone, Debug)]
 #[command(mut_arg("talos-cluster", |name| name.help("Name of the TalosCluster. Defaults to the existing one, or \"main\"")))]
 #[command(after_help = examples!("init demo --apply", "init demo --observe"))]

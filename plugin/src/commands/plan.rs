@@ -22,6 +22,18 @@ use crate::view::render;
 /// Preview an upgrade, reboot, shutdown, replacement or removal
 ///
 /// Changes nothing.
+///
+/// Evaluates the safety checks of admission and the agent. The verdict `Proceed` exits with 0. `Wait` exits with 4, and
+/// means that a rule or a pod blocks the operation, or that the etcd status is more than two minutes old. `Refuse` exits
+/// with 3, and means that admission would refuse the operation, or that quorum is lost. A closed maintenance window does
+/// not change the exit code. What the plugin cannot read appears as `Not checked`, and can still delay the start.
+///
+/// `-o wide` lists every rule and pod. In the row `drain`, BEFORE counts the pods to evict and AFTER the blocked pods. In
+/// the row `local-data`, BEFORE counts volumes. In JSON, a check that waits for storage or for other machines also has
+/// `objects` or `machines`. A pod's `action` is `Evict`, `Skip`, `Wait` or `Refuse`, and `blockedBy` is the name of a
+/// PodDisruptionBudget, `Unmanaged`, `EmptyDir` or null.
+///
+/// Some rules, such as `live-etcd`, belong to the agent. They can block a change, but never refuse a request.
 #[derive(Args, Clone, Debug)]
 #[command(
     after_help = examples!("plan upgrade --talos v1.14.1", "plan remove cp-1 -o wide", "plan reboot --role worker")
@@ -48,9 +60,18 @@ pub enum PlanAction {
         with: Option<String>,
     },
     /// Check whether machines can be rebooted
+    ///
+    /// For several machines, also reports losses, health checks and replicated storage.
     #[command(after_help = examples!("plan reboot --role worker"))]
     Reboot(SelectionArgs),
     /// Show the steps, images and blockers of an upgrade
+    ///
+    /// Exits with 4 if a drain, the last worker, replicated storage, a loss or a health check would block the upgrade
+    /// now.
+    ///
+    /// `upgrade` only warns of these, because they may be gone when the window opens. Drains are checked for up to 15
+    /// seconds. The JSON fields `obstacles`, `waits`, `startsAt` and `estimatedSeconds` are absent if they are unknown or
+    /// empty.
     #[command(after_help = examples!("plan upgrade --talos v1.14.1"))]
     Upgrade(VersionsArgs),
     /// Check whether a machine can be shut down

@@ -13,6 +13,14 @@ use crate::ui::io::Io;
 /// Drain and reboot one machine, or several in a rollout
 ///
 /// With -w or --queue, a blocked reboot stays queued.
+///
+/// Otherwise, the command deletes a blocked operation again and exits with 4, or with 1 if the deletion fails. If the
+/// agent does not report within 15 seconds, or the operation already existed, the operation stays and the exit code is 0.
+/// With `-w`, the operation also stays after Ctrl-C, and the exit code 4 means that it has paused.
+///
+/// `-o json` prints one AuditRecord when the request is stored, even with `-w`. The record adds `machines`, `dryRun` and
+/// `operation: {name, phase, message}`, which is null in a dry run. Its `object` is the machine, or the cluster for a
+/// rollout. `-o name` prints the TalosOperation, or the machines in a dry run.
 #[derive(Args, Clone, Debug)]
 #[command(
     after_help = examples!("reboot worker-1 -w", "reboot --role controlplane -w", "reboot --all --dry-run")

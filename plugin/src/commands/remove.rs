@@ -12,6 +12,10 @@ use crate::ui::error::Error;
 use crate::ui::io::Io;
 
 /// Drain machines, remove them from the cluster and wipe them
+///
+/// Removes several machines in turn, and stops at the first failure. With -w, exits with 1 if the removal is canceled.
+///
+/// Even with `-w`, `-o json` prints one record when the request is stored, and the exit code gives the outcome.
 #[derive(Args, Clone, Debug)]
 #[command(
     after_help = examples!("remove cp-1 -w", "remove cp-1 --dry-run")

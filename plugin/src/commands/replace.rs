@@ -39,6 +39,9 @@ use crate::watch::wait;
 /// Replace a machine with a new one, or wipe it and join it again
 ///
 /// Always follows the work. --yes accepts the fingerprint that the new machine reports.
+///
+/// Repeats a failed request for up to two minutes. `-o json` prints one AuditRecord at the end, whose `object` is the new
+/// machine. Pull requests are reported only on stderr.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("replace cp-2 --with cp-4", "replace worker-1"))]
 pub struct ReplaceArgs {

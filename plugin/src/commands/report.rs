@@ -28,6 +28,11 @@ use crate::ui::output;
 /// Write an archive for a bug report, without secrets
 ///
 /// The archive holds the versions, Ichor's objects and Events, the output of why, and the agent's logs if you may read them. No Secret is read, and patch values are left out. In messages and logs, any word that Ichor does not know is replaced by ***. Object names and machine addresses are kept.
+///
+/// IDs, versions and times are kept too. An unquoted word or a number of up to five digits from a patch can stay in a
+/// message, if it is shorter than four characters or comes from a Secret or a deleted patch. The archive has mode 0600.
+/// It includes the last 5,000 lines of each log, which requires `list` on pods and `get` on `pods/log` in `ichor-system`.
+/// `missing.txt` lists what you may not read.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("report", "report -A --file report.tar.gz"))]
 pub struct ReportArgs {

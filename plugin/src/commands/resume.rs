@@ -34,6 +34,11 @@ use crate::watch::work;
 /// Resume paused or held work
 ///
 /// Also skips a machine in a rollout, or retries a failed configuration change.
+///
+/// For a machine, retries its reverted configuration change if it has one, and otherwise resumes its paused operation.
+/// For `tcl/NAME`, lists and releases the work that is held after an etcd restore, which requires the verb `override`.
+/// Without such work, resumes paused or canceled automatic rollouts and held upgrades, which requires `--override` if
+/// that changes the spec of a cluster that Git manages.
 #[derive(Args, Clone, Debug)]
 #[command(
     after_help = examples!("resume worker-1", "resume --skip worker-2", "resume tcp/inotify", "resume tcl/demo")

@@ -14,6 +14,7 @@ use crate::ui::io::Io;
 /// Drain a machine and power it off
 ///
 /// With -w or --queue, a blocked shutdown stays queued.
+/// The exit codes and the output are the same as those of reboot.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("shutdown worker-1 -w"))]
 pub struct ShutdownArgs {

@@ -22,6 +22,9 @@ use crate::watch::store::{Select, Store};
 use crate::watch::{Frame, Watch};
 
 /// Show the status of clusters, or of one object
+///
+/// The column ETCD is leader, voter, unhealthy, learner or unstarted. In the JSON of a patch, the field state is absent
+/// with -w, and when the change is done.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("status", "status cp-1 -w", "status tcp/inotify"))]
 #[command(mut_arg("of", |of| of.conflicts_with("name")))]

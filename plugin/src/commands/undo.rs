@@ -19,6 +19,10 @@ use crate::view::undo::Report;
 /// Take back an upgrade, a change of extensions, or a patch
 ///
 /// Shows the change, what each machine returns to and what stays, and asks. The machines of an upgrade return at once, which requires the RBAC verb override. The spec or the patch changes last, by a pull request if it is managed from Git.
+///
+/// `-o json` prints one AuditRecord with `change`, `operations`, `canceled`, `spec` (the new values by path), `staying:
+/// [{name, component, cause}]` and `following`. An upgrade adds `talos` and `kubernetes`, each `{version, machines:
+/// [{name, image, bootsFirst}]}`. A patch adds `commit: {id, subject, time}`, and `patch` as in `config plan`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("undo", "undo talos-v1.14.2-624d88 -w", "undo tcp/kubelet --dry-run"))]
 pub struct UndoArgs {

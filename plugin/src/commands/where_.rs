@@ -18,6 +18,8 @@ use crate::ui::io::Io;
 use crate::ui::table::Table;
 
 /// Show the Git repository, branch and file that define an object
+///
+/// Exits with 0 for an object that Git does not manage, and with 1 if the owner is unknown.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("where worker-1", "where tcp/inotify"))]
 pub struct WhereArgs {

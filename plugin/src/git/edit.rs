@@ -1,4 +1,9 @@
 //! Edits the checkout, and checks each edit against a second build.
+//!
+//! A Kustomize patch that sets the field is edited if it matches only this object. The aliases of a changed YAML value
+//! are written out. The user must edit a map that aliases share, and a field that a replacement, a transformer, a patch
+//! for a whole kind, or the Application or Flux Kustomization itself sets. The user must also make a deletion if a patch
+//! still names the object, or if the deployed directory would become empty.
 
 mod restore;
 

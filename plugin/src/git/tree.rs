@@ -2,6 +2,9 @@
 //!
 //! Parts that only add objects, such as Helm charts, KSOPS and remote bases, are left out and
 //! recorded as gaps. A part that can modify objects must be available, or nothing is rendered.
+//! A plain manifest beside a gap is still edited, and the pull request lists the gaps. Whether Git contains an object is
+//! also unknown if the directory is missing or fails to build, a component or patch is remote, an `.argocd-source` file
+//! sets more than images, or a variable in the name is unknown.
 
 mod directory;
 

@@ -1,4 +1,7 @@
 //! Records each edit and deletion of a TalosConfigPatch, until the machines have followed it.
+//!
+//! An edit counts as an undo if it restores the previous spec, and so does the deletion of a patch that was never edited.
+//! An edit while no agent runs lists no settings, and any edit of a Secret at that time counts as a change.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -25,6 +25,7 @@ use crate::watch::{wait, work};
 /// Add a configuration patch that the plugin contains
 ///
 /// Shows the plan, then creates the TalosConfigPatch, directly or by pull request. A client dry run prints the manifest.
+/// -o json prints a record with the action add, or nothing if other patches already set the values.
 #[derive(Args, Clone, Debug)]
 #[command(name = "add-patch")]
 #[command(after_help = examples!("config add-patch api-server-shutdown -w"))]

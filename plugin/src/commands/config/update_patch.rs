@@ -31,6 +31,8 @@ use crate::watch::{wait, work};
 /// Edit a configuration patch
 ///
 /// Opens a pull request if the patch is managed from Git.
+/// A manifest in -f may change only spec.patch. The editor reopens after an invalid edit, and an empty or unchanged file
+/// cancels the edit.
 #[derive(Args, Clone, Debug)]
 #[command(
     name = "update-patch",
