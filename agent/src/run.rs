@@ -336,7 +336,12 @@ mod tests {
             flags.sort_by_key(|flag| flag.get_long());
             for flag in flags {
                 let default = code(flag.get_default_values().first().map(|value| &**value));
-                let (long, help) = (flag.get_long().unwrap(), flag.get_help().unwrap());
+                let help = flag.get_long_help().or(flag.get_help()).unwrap();
+                let help = help
+                    .to_string()
+                    .replace(".\n\n", ". ")
+                    .replace("\n\n", ". ");
+                let (long, help) = (flag.get_long().unwrap(), help.trim_end_matches('.'));
                 let variable = code(flag.get_env());
                 writeln!(page, "| `--{long}` | {variable} | {default} | {help}. |").unwrap();
             }

@@ -1,6 +1,10 @@
 //! Lists the commands. Each has one module with its flags, its help and its body.
 //!
 //! The doc comments of the arguments are the help text and the source of `docs/reference/cli.md`.
+//!
+//! `dispatch` rejects an unsupported output format, and gives the session the flags `--dry-run`, `--yes`, `--override`
+//! and `--watch`. The session's `create`, `patch` and `delete` apply the dry-run mode, and its `obtain` asks every
+//! question. A command passes both its report and its text to `Io`, which knows the output format.
 
 pub mod add;
 pub mod approve;

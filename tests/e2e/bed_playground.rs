@@ -10,7 +10,7 @@ use ichor_test_env::bed_playground::{Session, exit_code, take_over};
 #[test]
 fn documented_gitops_playground_commands_work() {
     let incident = "Override a patch";
-    let commands = docs::section("docs/development/gitops-scenarios.md", incident).unwrap();
+    let commands = docs::section("tests/gitops-scenarios.md", incident).unwrap();
     let (_, options) = commands[0].split_once(" up --state /tmp/ichor ").unwrap();
     assert_eq!(options, "--gitops argocd");
     crate::beds::ARGO_CD.run_last(async |bed| {
@@ -63,11 +63,7 @@ fn follow_the_guides(playground: &Session) {
             .status
             .success()
     );
-    playground.follows(
-        "docs/development/gitops-scenarios.md",
-        "Override a patch",
-        &[],
-    );
+    playground.follows("tests/gitops-scenarios.md", "Override a patch", &[]);
     let pulls = playground.asked(&["git", "pulls", "-o", "json"]);
     assert_eq!(
         (&pulls[0]["number"], &pulls[0]["state"]),
@@ -113,12 +109,12 @@ fn follow_the_guides(playground: &Session) {
 
     let label = "kubectl --context editor label tm m1";
     playground.follows(
-        "docs/development/gitops-scenarios.md",
+        "tests/gitops-scenarios.md",
         "When GitOps ownership is unknown",
         &[label],
     );
     playground.follows(
-        "docs/development/gitops-scenarios.md",
+        "tests/gitops-scenarios.md",
         "When the agent is unavailable",
         &[label],
     );

@@ -219,9 +219,7 @@ async fn rehearse(env: &TestEnv, directory: &Path, config: &Config, from: &str) 
 async fn back_up_and_restore(env: &TestEnv, directory: &Path, config: &Config) {
     let (id, secret) = (&config.access_key_id, &config.secret_access_key);
     // The commands of the guide.
-    let page = ["docs/backups.md", "docs/reference/backups.md"]
-        .map(|name| fs::read_to_string(workspace_root().join(name)).unwrap())
-        .concat();
+    let page = fs::read_to_string(workspace_root().join("docs/backups.md")).unwrap();
     let documented = |start: &str| {
         let line = page.lines().find(|line| line.starts_with(start)).unwrap();
         run(Command::new("bash")

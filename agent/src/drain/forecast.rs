@@ -1,6 +1,11 @@
 //! Finds a pod that would block a drain, and that the cordon would not release.
 //!
 //! Every other drain is tried, because an operator may release its pod after the cordon.
+//!
+//! An automatic rollout does not cordon a Node that has a permanent pod which the drain options refuse, a
+//! `CloudNativePG` primary without a Ready replica, the last replica of a Longhorn volume, or a `KubeVirt` machine with
+//! `LiveMigrate` that cannot migrate. The same applies to a pod whose disruption budget requires all pods of its
+//! workload, or protects a pod that is not Ready.
 
 use ichor_api::common::{DrainOptions, MESSAGE, one_line};
 use ichor_api::machine::DrainPodStatus;

@@ -13,6 +13,13 @@
 //!
 //! A machine has finished a step when its components have been ready with the new version for five seconds. After the
 //! upgrade of a control plane's kubelet, the agent waits up to 30 seconds for the static pods to restart.
+//!
+//! Windows, pauses, health checks and the delay apply to each machine in each step. `kubectl ichor status` counts the
+//! API server and the kubelet of each machine, such as 7 steps for three control planes and a worker.
+//!
+//! A control plane with an older minor version that is being removed blocks the upgrade until it has left etcd. An
+//! upgrade to another version starts again with the first control plane, which waits while another one is broken. The
+//! user must then skip the machines before the broken one, or fix its image with `talosctl`.
 
 mod bootstrap;
 mod manifests;

@@ -128,14 +128,14 @@ reasons! {
     RolloutReason {
         /// A user paused the operation, or `spec.rollout.paused` is set.
         RolloutPaused,
-        /// No [maintenance window](rollouts.md#maintenance-windows) is open. The message gives the next opening.
+        /// No [maintenance window](taloscluster.md#maintenance-windows) is open. The message gives the next opening.
         WindowClosed,
-        /// A [health check](rollouts.md#health-checks) is false, selects no object without `allowEmpty`, or cannot
+        /// A [health check](taloscluster.md#health-checks) is false, selects no object without `allowEmpty`, or cannot
         /// be evaluated.
         HealthCheckFailed,
         /// The agent cannot list the objects of a health check. Run `kubectl ichor doctor`.
         HealthCheckForbidden,
-        /// [Replicated storage](rollouts.md#replicated-storage) is degraded or rebuilding.
+        /// [Replicated storage](../storage.md) is degraded or rebuilding.
         StorageRecovering,
         /// The state of replicated storage is missing, stale or unreadable.
         StorageUnknown,
@@ -152,11 +152,11 @@ reasons! {
         BackingUp,
         /// The upgrade's backup is not configured, or failed and is retried every five minutes.
         BackupUnavailable,
-        /// A [DaemonSet's pod](rollouts.md#daemonsets) is not Ready an hour after the reboot. The rollout is
+        /// A [DaemonSet's pod](taloscluster.md#daemonsets) is not Ready an hour after the reboot. The rollout is
         /// paused.
         DaemonSetNotReady,
-        /// Another machine has a [loss](rollouts.md#recovery) from its last change, such as disk pressure or a new
-        /// Node name, or a [lost workload](rollouts.md#lost-workloads), which has its own times for needing action.
+        /// Another machine has a [loss](taloscluster.md#damage-and-recovery) from its last change, such as disk pressure or a new
+        /// Node name, or a [lost workload](taloscluster.md#lost-workloads), which has its own times for needing action.
         NotRecovered,
     }
 }
@@ -173,13 +173,13 @@ reasons! {
         /// The [operation](#talosoperation) in `status.upgrade.operation` has failed, has paused after a failure,
         /// or [needs action](#which-reasons-need-action).
         UpgradeStalled,
-        /// Automatic upgrades are [held](upgrades.md#holds), because an unfinished one was deleted.
+        /// Automatic upgrades are [held](taloscluster.md#holds), because an unfinished one was deleted.
         UpgradeCanceled,
-        /// Automatic upgrades are [held](upgrades.md#holds), because a skipped machine is behind the others.
+        /// Automatic upgrades are [held](taloscluster.md#holds), because a skipped machine is behind the others.
         MachineSkipped,
-        /// Automatic upgrades are [held](upgrades.md#holds), because of a rollback or a fallback boot.
+        /// Automatic upgrades are [held](taloscluster.md#holds), because of a rollback or a fallback boot.
         RolledBack,
-        /// Automatic upgrades are [held](upgrades.md#holds), because a user requested another image or version.
+        /// Automatic upgrades are [held](taloscluster.md#holds), because a user requested another image or version.
         ExplicitUpgrade,
         /// etcd was, or may have been, restored. The upgrade needs to be confirmed again. See
         /// [Restored](#restored).
@@ -188,12 +188,12 @@ reasons! {
         MachineUnknown,
         /// The version is incomplete, or has another major number than 1. Correct the version.
         UnknownVersion,
-        /// Talos, or the kubelet of a [Node that is left out](rollouts.md#nodes-that-a-rollout-leaves-out), would
+        /// Talos, or the kubelet of a [Node that is left out](taloscluster.md#order-and-concurrency), would
         /// not support the Kubernetes version. Raise the other version too.
         UnsupportedPair,
         /// The path skips a minor version. Add it to `spec.upgrades.via`.
         MinorSkipped,
-        /// A machine is ahead of the target. Run the [`undo`](../undo.md) command that `why` prints, or raise the
+        /// A machine is ahead of the target. Run the [`undo`](../rollouts.md#undo-a-change) command that `why` prints, or raise the
         /// target.
         Downgrade,
         /// The older Talos cannot read etcd's data. Run `talosctl etcd downgrade` first.
@@ -203,7 +203,7 @@ reasons! {
         /// The machine has a custom image. Name it in `spec.upgrades.installers`.
         InstallerUnknown,
         /// The installer is for another platform or Secure Boot setting, or may change the machine's
-        /// [overlay](upgrades.md#installer-images). Correct the entry as the message describes.
+        /// [overlay](taloscluster.md#installer-images). Correct the entry as the message describes.
         InstallerMismatch,
         /// The installer would drop kernel arguments of a machine that boots with GRUB. Move them into a schematic,
         /// and set `machine.install.grubUseUKICmdline`.
@@ -216,7 +216,7 @@ reasons! {
         /// `cipher-suites` or an `experimental-*` flag. Add v1.13.9 or later to `spec.upgrades.via.talos`, or
         /// remove the flags in the message.
         EtcdIncompatible,
-        /// A machine booted the installer without an [extension that its entry lists](upgrades.md#extensions).
+        /// A machine booted the installer without an [extension that its entry lists](taloscluster.md#installer-images).
         /// Correct the list or the schematic.
         ExtensionMissing,
         /// `spec.mode` is `Observe`, so no upgrade starts.
@@ -267,7 +267,7 @@ reasons! {
         /// etcd's raft index is lower than the recorded one, so etcd was restored. The status is `True`.
         RaftIndexDecreased,
         /// Every control plane rebooted while work was pending, as after a restore or a [long power
-        /// failure](restore.md#how-ichor-detects-a-restore). The status is `True`.
+        /// failure](../disaster-recovery.md#how-ichor-detects-a-restore). The status is `True`.
         AllControlPlanesRebooted,
         /// The agent cannot rule out a restore. It checks again when the control planes respond. The status is
         /// `Unknown`.
@@ -282,7 +282,7 @@ reasons! {
     ObservingReason {
         /// Ichor changes no machine. The status is `True`.
         ObserveMode,
-        /// The work in the message has not [reached a safe state](observe.md#switching-to-observe) yet. The status
+        /// The work in the message has not [reached a safe state](taloscluster.md#mode) yet. The status
         /// is `False`.
         FinishingWork,
     }
@@ -341,7 +341,7 @@ reasons! {
         /// Fewer than `spec.controlPlane.count` would remain. Add a control plane.
         BelowDeclaredCount,
         /// Too few healthy voters would remain. Fix or remove the unhealthy ones first. To [reboot the only control
-        /// plane](../reboot.md#the-only-control-plane-or-the-last-worker), use `--allow-downtime`.
+        /// plane](../machines.md#the-only-control-plane-or-the-last-worker), use `--allow-downtime`.
         EtcdUnhealthy,
         /// No endpoint returned a member list with a leader. Restore access to the Talos APIs in the message.
         EtcdUnreachable,
@@ -364,9 +364,9 @@ reasons! {
         /// (`spec.schedulable`), or set `allow-last-worker=true`.
         LastWorker,
         /// The machine has the only copy of a volume, or the state of its storage is unknown. See [Local
-        /// data](removal.md#local-data).
+        /// data](../storage.md#local-data).
         LocalData,
-        /// Pods remain on the Node. See [A drain is blocked](../troubleshooting.md#a-drain-is-blocked).
+        /// Pods remain on the Node. See [A drain is blocked](../troubleshooting.md#drainfailed).
         DrainFailed,
         /// Other work has [priority](safety-model.md#priority), or another machine is recovering from a
         /// configuration change or a reboot (rule `alone`). Wait.
@@ -394,7 +394,7 @@ reasons! {
         /// and retry. Or power the machine off.
         NodeUnknown,
         /// The talosconfig is missing, unlabeled, malformed, expired or for another cluster. Fix the
-        /// [Secret](installation.md#secrets). It is reloaded within a minute.
+        /// [Secret](../install.md#secrets). It is reloaded within a minute.
         CredentialsInvalid,
         /// The Node is up, but the Talos API does not respond. Restore access, or power the machine off and wait
         /// five minutes.
@@ -418,7 +418,7 @@ reasons! {
         /// The machine is dead and not wiped. Power it on, or set `skip-reset=true`.
         SkipResetNeeded,
         /// The object lacks `allow-delete`, or the removal was refused for an hour. [Resume or
-        /// cancel](removal.md#cancel-or-resume).
+        /// cancel](../machines.md#when-a-removal-is-blocked).
         Held,
         /// The TalosCluster does not exist. Recreate it and set `adopt-cluster=UID`, or cancel.
         ClusterMissing,
@@ -427,7 +427,7 @@ reasons! {
         /// etcd was, or may have been, restored. See [Restored](#restored).
         Restored,
         /// `replace` would reinstall the machine, but its join configuration fails a
-        /// [check](joining.md#configuration-checks). Fix the Secret, or cancel. To remove the machine permanently,
+        /// [check](talosmachine.md#configuration-checks). Fix the Secret, or cancel. To remove the machine permanently,
         /// delete the annotation `join-again`.
         CannotRejoin,
         /// `spec.mode` of the TalosCluster is `Observe`.
@@ -468,12 +468,12 @@ reasons! {
         /// The machine at the address is a different one, is already running or has another TalosMachine. Correct
         /// the address, or remove the other object.
         IdentityMismatch,
-        /// The Secret is missing or unlabeled, its configuration fails a [check](joining.md#configuration-checks),
-        /// or a machine could not be read for the check. Fix the [Secret](installation.md#secrets), or the machine
+        /// The Secret is missing or unlabeled, its configuration fails a [check](talosmachine.md#configuration-checks),
+        /// or a machine could not be read for the check. Fix the [Secret](../install.md#secrets), or the machine
         /// in the message.
         NoConfiguration,
         /// An etcd member has the same name or address. Remove that member, or
-        /// [replace](../replace-machine.md#a-dead-disk) the machine's own.
+        /// [replace](../machines.md#a-dead-disk) the machine's own.
         NameTaken,
         /// etcd cannot accept a new member. The join continues automatically.
         EtcdUnhealthy,
@@ -512,7 +512,7 @@ reasons! {
         /// A patch sets a field that the machine's Talos version lacks. It is applied after an upgrade, and other
         /// changes continue.
         NeedsUpgrade,
-        /// A change [waits for a new file](patches.md#files-that-a-component-reads) of `machine.files`. Other
+        /// A change [waits for a new file](talosconfigpatch.md#files-that-a-component-reads) of `machine.files`. Other
         /// changes continue.
         NeedsFile,
         /// The machine has been unhealthy since a change, which blocks the rollout. Fix or delete the patch.
@@ -616,14 +616,14 @@ reasons! {
         RebootPending,
         /// An entry was changed outside Ichor. [Resolve the drift](../configure.md#resolve-drift).
         Conflict,
-        /// Talos rejected the change, or it was rolled back after a trial or a failed boot. No other machine
+        /// Talos rejected the change, or the change was reverted after a trial or a failed boot. No other machine
         /// receives it. Fix or delete the patch, or repeat a failed trial with `kubectl ichor resume tcp/NAME`.
         Refused,
         /// The patch is invalid or exceeds a limit, or its Secret cannot be read. Until you fix it, its machines
         /// keep its earlier values. With `[held since upgrade]`, it stays inactive until you change its spec, for
         /// example by adding a comment.
         Unusable,
-        /// An [earlier version](../upgrade-ichor.md) stored the patch without applying it. Edit its spec or
+        /// An [earlier version](../install.md#upgrade-ichor) stored the patch without applying it. Edit its spec or
         /// recreate it to activate it.
         NotActedOn,
     }
@@ -645,7 +645,7 @@ reasons! {
         /// An etcd member matches no TalosMachine. See [Removal](#removal).
         UnknownMember,
         /// A TalosMachine disappeared during its removal. [Clean
-        /// up](../manual-recovery.md#clean-up-an-abandoned-removal).
+        /// up](../troubleshooting.md#abandonedremoval).
         AbandonedRemoval,
         /// Another TalosCluster reports the same etcd members. Delete one.
         DuplicateCluster,
@@ -658,7 +658,7 @@ reasons! {
         /// Some control planes run a separate etcd cluster, such as the one that a restore discarded. See
         /// [Removal](#removal).
         MultipleEtcdClusters,
-        /// The talosconfig or kubeconfig [Secret](installation.md#secrets) is unusable. During a deletion, you can
+        /// The talosconfig or kubeconfig [Secret](../install.md#secrets) is unusable. During a deletion, you can
         /// set `deletionPolicy: Orphan` instead of fixing it.
         CredentialsInvalid,
         /// `deletionPolicy: Reset` would wipe the agent's own cluster. Set `Orphan`.

@@ -42,14 +42,14 @@ pub const RESUME: &str = "ichor.maesh.dev/resume";
 /// `status.rolloutHold.token`.
 pub const RESUME_ROLLOUT: &str = "ichor.maesh.dev/resume-rollout";
 /// Annotation on a TalosCluster or TalosOperation: lets the cluster's patches, or the operation, start now.
-/// [`start`](rollouts.md#start-a-change-now) sets it to JSON with the UIDs and generations that it covers, the
+/// [`start`](taloscluster.md#start-a-change-now) sets it to JSON with the UIDs and generations that it covers, the
 /// ignored checks and its expiry.
 ///
 /// The value is a [`crate::start::Start`].
 pub const START: &str = "ichor.maesh.dev/start";
 /// Annotation on a TalosCluster: releases held automatic upgrades. `resume` sets it to `status.upgrade.hold.token`.
 pub const RESUME_UPGRADE: &str = "ichor.maesh.dev/resume-upgrade";
-/// Annotation on a TalosCluster: releases the work that is held after an [upgrade of Ichor](../upgrade-ichor.md).
+/// Annotation on a TalosCluster: releases the work that is held after an [upgrade of Ichor](../install.md#upgrade-ichor).
 /// `resume` sets it to `status.formatVersion`.
 pub const RESUME_MIGRATION: &str = "ichor.maesh.dev/resume-migration";
 /// Annotation on a TalosOperation: pauses a rollout until the annotation is removed. `pause` sets it to `true`.
@@ -58,7 +58,7 @@ pub const PAUSE: &str = "ichor.maesh.dev/pause";
 /// --skip` sets it.
 pub const SKIP: &str = "ichor.maesh.dev/skip";
 /// Annotation on a TalosOperation or TalosCluster: continues a rollout without [waiting for
-/// storage](rollouts.md#replicated-storage). The value is `true`.
+/// storage](../storage.md). The value is `true`.
 pub const SKIP_STORAGE_WAIT: &str = "ichor.maesh.dev/skip-storage-wait";
 /// Annotation on a TalosOperation or TalosCluster: continues a rollout without waiting for these claims,
 /// CephClusters or DiskPools. The value is `NAMESPACE/NAME,...`.
@@ -68,7 +68,7 @@ pub const IGNORE_STORAGE: &str = "ichor.maesh.dev/ignore-storage";
 pub const WAIT_FOR_STORAGE: &str = "ichor.maesh.dev/wait-for-storage";
 /// Annotation on a TalosOperation: marks an operation that the agent created. The value identifies its cause.
 pub const AUTOMATIC: &str = "ichor.maesh.dev/automatic";
-/// Annotation on a TalosOperation: the Talos version that a rollback [returns to](undo.md#talos-versions-and-extensions).
+/// Annotation on a TalosOperation: the Talos version that a rollback [returns to](../rollouts.md#undo-an-upgrade).
 /// `undo` sets it. Immutable.
 pub const RETURN_TO: &str = "ichor.maesh.dev/return-to";
 /// Annotation on a TalosOperation or TalosConfigPatch: the upgrade or the commit that it undoes. `undo` sets it.
@@ -81,8 +81,8 @@ pub const PARENT: &str = "ichor.maesh.dev/parent";
 pub const ONLY_PENDING: &str = "ichor.maesh.dev/only-pending";
 /// Annotation on a TalosMachine: finishes the removal of a dead machine without a wipe. The value is `true`.
 pub const SKIP_RESET: &str = "ichor.maesh.dev/skip-reset";
-/// Annotation on a TalosMachine: accepts the loss of [local data](removal.md#local-data). The value is
-/// `NAMESPACE/CLAIM,…` or `*`.
+/// Annotation on a TalosMachine: accepts the loss of [local data](../storage.md#local-data). The value is
+/// a list as for `remove --accept-data-loss`, such as `NAMESPACE/CLAIM,…` or `*`.
 pub const ACCEPT_DATA_LOSS: &str = "ichor.maesh.dev/accept-data-loss";
 /// Annotation on a TalosMachine: finishes a removal although the machine rejoined. The value is `true`.
 pub const ACCEPT_REJOIN: &str = "ichor.maesh.dev/accept-rejoin";
@@ -90,7 +90,7 @@ pub const ACCEPT_REJOIN: &str = "ichor.maesh.dev/accept-rejoin";
 /// sets it, unless you pass `--with`.
 pub const JOIN_AGAIN: &str = "ichor.maesh.dev/join-again";
 /// Annotation on a TalosMachine: each new value requests the [configuration
-/// checks](joining.md#configuration-checks), whose result is `status.rejoinCheck`. `replace` sets it.
+/// checks](talosmachine.md#configuration-checks), whose result is `status.rejoinCheck`. `replace` sets it.
 pub const CHECK_REJOIN: &str = "ichor.maesh.dev/check-rejoin";
 /// Annotation on a TalosMachine: accepts replaced hardware. The value is the hardware UUID.
 pub const ACCEPT_HARDWARE: &str = "ichor.maesh.dev/accept-hardware";
@@ -103,14 +103,14 @@ pub const ADOPT_CLUSTER: &str = "ichor.maesh.dev/adopt-cluster";
 /// Annotation on a TalosMachine: overwrites changes made outside Ichor. `config apply` sets it to the token from
 /// `conflict`.
 pub const OVERWRITE_CONFIGURATION: &str = "ichor.maesh.dev/overwrite-configuration";
-/// Annotation on a TalosMachine: accepts the [losses](rollouts.md#recovery) of the last change. The value is the
+/// Annotation on a TalosMachine: accepts the [losses](taloscluster.md#damage-and-recovery) of the last change. The value is the
 /// token that `resume --accept-loss` sets.
 pub const ACCEPT_LOSS: &str = "ichor.maesh.dev/accept-loss";
-/// Annotation on a TalosMachine: rollouts [pass over this worker](rollouts.md#nodes-that-a-rollout-leaves-out)
+/// Annotation on a TalosMachine: rollouts [pass over this worker](taloscluster.md#order-and-concurrency)
 /// while it is off. The value is `true`.
 pub const MAY_BE_OFF: &str = "ichor.maesh.dev/may-be-off";
 /// Annotation on a TalosMachine: relies on the pod of an API server that the agent [cannot
-/// reach](clients.md#api-server-readiness). The value is `true`.
+/// reach](talosmachine.md#api-server-readiness). The value is `true`.
 pub const ACCEPT_CLOSED_PORT: &str = "ichor.maesh.dev/accept-closed-port";
 /// Annotation on a TalosCluster: clears an entry in `status.notWiped` or `status.abandoned`. The value is the
 /// hardware UUID, or the UID of the TalosMachine.
@@ -134,13 +134,13 @@ pub const OVERRIDE_ANNOTATIONS: [&str; 4] = [
     OVERWRITE_CONFIGURATION,
 ];
 
-/// Label on a Secret: declares the [purpose of the Secret](installation.md#secrets). Ichor never uses the Secret
+/// Label on a Secret: declares the [purpose of the Secret](../install.md#secrets). Ichor never uses the Secret
 /// for another purpose.
 pub const CREDENTIALS: &str = "ichor.maesh.dev/credentials";
 /// Annotation on a Secret: names the only host that receives the Git token. The value is `HOST[:PORT]`.
 pub const CREDENTIALS_HOST: &str = "ichor.maesh.dev/host";
 
-/// Label on a ClusterRole: grants its rules to the agent, for [health checks](rollouts.md#health-checks). The value
+/// Label on a ClusterRole: grants its rules to the agent, for [health checks](taloscluster.md#health-checks). The value
 /// is `true`.
 pub const AGGREGATE_TO_HEALTH_CHECKS: &str = "ichor.maesh.dev/aggregate-to-health-checks";
 
@@ -151,7 +151,7 @@ pub const GUARD_LABEL: &str = "ichor.maesh.dev/guard";
 /// Annotation on a Node: the UID of the operation that cordoned the Node. The agent uncordons only Nodes with this
 /// annotation.
 pub const CORDONED_BY: &str = "ichor.maesh.dev/cordoned-by";
-/// Annotation on a Node: the [labels](patches.md#label-and-taint-workers) that the agent has set, separated by commas.
+/// Annotation on a Node: the [labels](talosconfigpatch.md#label-and-taint-workers) that the agent has set, separated by commas.
 /// The agent removes
 /// only these.
 pub const OWNED_LABELS: &str = "ichor.maesh.dev/owned-labels";

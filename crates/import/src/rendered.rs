@@ -4,6 +4,9 @@
 //! one, and so do all `KubeAuthorizerConfig` documents, because their order matters. A configuration that has
 //! `cluster.ca` beside `KubeNetworkConfig` or `KubeAPIServerConfig` is compared with the defaults of both Talos 1.13 and
 //! 1.14, so its patches are longer.
+//!
+//! Generated values are left out even if the user set them explicitly. The import fails if the patches would change
+//! one of the configurations.
 
 mod base;
 mod load;

@@ -197,7 +197,7 @@ fn add_credentials(
         let flags = found.given.flags();
         let commands = advice::new_talosconfig(found.mode, at, secret, control_planes, &flags);
         declared.notes.push(format!(
-            "The agent needs a talosconfig. A Talos ServiceAccount renews its own (docs/reference/installation.md). Otherwise, after these objects are applied, create one that lasts five years:\n  {}",
+            "The agent needs a talosconfig. A Talos ServiceAccount renews its own (docs/install.md). Otherwise, after these objects are applied, create one that lasts five years:\n  {}",
             commands.join("\n  ")
         ));
     }

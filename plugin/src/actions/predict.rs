@@ -109,7 +109,7 @@ pub(crate) fn add_changes(
                 let is_jumbo = preview.has_jumbo_frames
                     && !Check::Mtu.is_skipped(all, machine)
                     && mtu::may_be_raised(all, machine);
-                let jumbo = is_jumbo.then(|| format!("{} is refused without mtu in spec.allow, unless the machine already has that MTU, or has its address on another link", change.path));
+                let jumbo = is_jumbo.then(|| format!("{} is withheld without mtu in spec.allow, unless the machine already has that MTU, or has its address on another link", change.path));
                 if let Some(cause) = target.hold(proposed, old, &preview.entry).or(jumbo) {
                     hold(&mut change);
                     patch.warn(cause);

@@ -30,9 +30,13 @@ pub struct MachinesArg {
 #[derive(Args, Clone, Debug)]
 pub struct WipeFlags {
     /// If the request is blocked, queue it. It continues automatically once it is safe
+    ///
+    /// After a rule has blocked the request for an hour, it is held until you repeat the command
     #[arg(long)]
     pub queue: bool,
     /// Accept losing the data of these PersistentVolumeClaims, each as NAMESPACE/NAME. --yes does not accept that
+    ///
+    /// The flag also takes MACHINE:PATH, MACHINE:VOLUME, NAMESPACE/POOL:redundancy, or '*' for any data
     #[arg(long, value_name = "CLAIMS", value_delimiter = ',')]
     pub accept_data_loss: Vec<String>,
     #[command(flatten)]

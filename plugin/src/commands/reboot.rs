@@ -21,6 +21,8 @@ use crate::ui::io::Io;
 /// `-o json` prints one AuditRecord when the request is stored, even with `-w`. The record adds `machines`, `dryRun` and
 /// `operation: {name, phase, message}`, which is null in a dry run. Its `object` is the machine, or the cluster for a
 /// rollout. `-o name` prints the TalosOperation, or the machines in a dry run.
+///
+/// `-l` and `--pending` select at most 256 machines.
 #[derive(Args, Clone, Debug)]
 #[command(
     after_help = examples!("reboot worker-1 -w", "reboot --role controlplane -w", "reboot --all --dry-run")

@@ -25,6 +25,10 @@ use crate::watch::{Frame, Watch};
 ///
 /// The column ETCD is leader, voter, unhealthy, learner or unstarted. In the JSON of a patch, the field state is absent
 /// with -w, and when the change is done.
+///
+/// The first line says "needs action" exactly when `why` exits with 4. The table marks cordoned machines, and shows
+/// versions while they differ. `-o wide` adds every worker and the full messages. `status OPERATION` lists all machines
+/// of a rollout, also those that `-w` omits when there are more than 12.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("status", "status cp-1 -w", "status tcp/inotify"))]
 #[command(mut_arg("of", |of| of.conflicts_with("name")))]

@@ -16,27 +16,35 @@ use crate::watch::wait;
 ///
 /// Exits with 4 if something needs attention, or if the named patch waits for a reboot.
 ///
-/// Besides the reasons of conditions, the command reports these for a cluster. `AgentNotReporting`: the agent has not
-/// updated the status for two minutes, or its election Lease for 30 seconds (which you see only with one of Ichor's roles
-/// in `ichor-system`). `NoProgress`: all work is queued, and nothing is running. `ControlPlaneMissing`: fewer control
-/// planes are approved than declared. `OverrideReverted`: a sync overwrote an override. `Teardown`: the TalosCluster is
-/// being deleted. `Restored`, `AllControlPlanesRebooted` and `ControlPlanesUnreachable`: all work is held, but only the
-/// first means that Ichor saw an etcd restore.
+/// Besides the reasons of conditions, the command reports these for a cluster:
+/// - `AgentNotReporting`: the agent has not updated the status for two minutes, or its election Lease for 30 seconds.
+///   You see the Lease only with one of Ichor's roles in `ichor-system`.
+/// - `NoProgress`: all work is queued, and nothing is running.
+/// - `ControlPlaneMissing`: fewer control planes are approved than declared.
+/// - `OverrideReverted`: a sync overwrote an override.
+/// - `Teardown`: the TalosCluster is being deleted.
+/// - `Restored`, `AllControlPlanesRebooted` and `ControlPlanesUnreachable`: all work is held. Only the first means
+///   that Ichor saw an etcd restore.
 ///
-/// For an operation, `Pending` means that it has not started. `RolloutHeld`: an automatic rollout was canceled.
-/// `RolloutCanceled`: a rollout was canceled partway within the last day. `Failed` is reported for a day, except that a
-/// rollout or an automatic operation is reported until it is deleted or another follows it.
+/// For an operation:
+/// - `Pending`: the operation has not started.
+/// - `RolloutHeld`: an automatic rollout was canceled.
+/// - `RolloutCanceled`: a rollout was canceled partway within the last day.
+/// - `Failed`: reported for a day. A rollout or an automatic operation is reported until it is deleted or replaced.
 ///
-/// For a machine, `Deleting` means that its removal has not started. `AwaitingPowerOn`: it has not booted since its
-/// reset. `PoweredOff`: an operation shut it down, or a worker with `may-be-off` is off. `ForeignFinalizer`: another
-/// controller's finalizer blocks the deletion. `NotWiped`: a removed machine still has its data, and with `SeenAgain` it
-/// is running. `Abandoned`: a finalizer was removed during the removal.
+/// For a machine:
+/// - `Deleting`: the removal has not started.
+/// - `AwaitingPowerOn`: the machine has not booted since its reset.
+/// - `PoweredOff`: an operation shut the machine down, or a worker with `may-be-off` is off.
+/// - `ForeignFinalizer`: another controller's finalizer blocks the deletion.
+/// - `NotWiped`: a removed machine still has its data. With `SeenAgain`, the machine is also running.
+/// - `Abandoned`: a finalizer was removed during the removal.
 ///
 /// In JSON, `advice` has an optional `command`, safer `steps` to try first, and `alternatives`. A choice that can spread
 /// damage has `risky: true`. To explain a drain, the command needs `get` on the pod, its controller and its
 /// PodDisruptionBudget.
 #[derive(Args, Clone, Debug)]
-#[command(after_help = examples!("why", "why cp-1"))]
+#[command(after_help = examples!("why", "why cp-1"), verbatim_doc_comment)]
 #[command(mut_arg("of", |of| of.conflicts_with("machine")))]
 pub struct WhyArgs {
     /// A TalosCluster, TalosOperation or TalosConfigPatch, or a machine by name, Node or address. Defaults to everything in the namespace

@@ -18,12 +18,17 @@ const TYPING: [&str; 6] = [
     "tests/e2e/bed_playground.rs",
 ];
 
-/// The sections that `make cluster-test` runs. An empty heading stands for the whole page.
-const ON_REAL_TALOS: [(&str, &str); 4] = [
+/// The sections that `make cluster-test` runs, by the start of their heading.
+const ON_REAL_TALOS: [(&str, &str); 9] = [
     ("README.md", "Install"),
     ("docs/install.md", "Install"),
-    ("docs/rotate-ca.md", ""),
-    ("docs/reference/removal.md", "Longhorn after"),
+    ("docs/maintenance.md", "Stop changes"),
+    ("docs/maintenance.md", "Switch to a new Talos CA"),
+    ("docs/maintenance.md", "Update Secrets and Git"),
+    ("docs/maintenance.md", "Revoke the previous CA"),
+    ("docs/maintenance.md", "The Kubernetes CA"),
+    ("docs/maintenance.md", "Resume"),
+    ("docs/storage.md", "Longhorn after"),
 ];
 
 /// Documented commands that no test runs verbatim, each with the reason.

@@ -77,8 +77,7 @@ fn page() -> String {
     let mut blocks = vec![
         "# CLI reference".to_owned(),
         format!("<!-- Generated from the plugin's help. To update: {UPDATE} -->"),
-        "See [Plugin behavior](plugin.md) for exit codes, output formats and permissions."
-            .to_owned(),
+        "See [Scripting](scripting.md) for exit codes, output formats and permissions.".to_owned(),
         format!(
             "Commands: {}. All accept the [global flags](#global-flags).",
             links.join(", ")

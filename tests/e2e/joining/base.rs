@@ -28,7 +28,7 @@ fn a_machine_joins_with_the_base_that_an_import_derives_from_running_machines() 
             assert_eq!(ran.code, 0, "{line}: {ran:?}");
         };
         run(&format!("kubectl ichor config import --rendered worker-1.yaml --of {CLUSTER} --base-dir base >patches.yaml")).await;
-        for command in docs::section("docs/add-machine.md", "Create the join Secret").unwrap() {
+        for command in docs::section("docs/machines.md", "Create the join Secret").unwrap() {
             run(&command).await;
         }
 
@@ -57,7 +57,7 @@ fn a_machine_joins_with_the_base_that_an_import_derives_from_running_machines() 
         assert!(joined.contains("shared") && !joined.contains("198.51.100.1"));
 
         // Emptying an imported patch removes its settings, unlike deleting it.
-        for command in docs::section("docs/migrate.md", "Remove imported settings").unwrap() {
+        for command in docs::section("docs/adopt.md", "Remove imported settings").unwrap() {
             run(&command.replace("NAME", "worker")).await;
         }
         assert!(!node.config().contains("shared") && !joining.config().contains("shared"));

@@ -26,7 +26,7 @@ async fn run(cluster: &Cluster, script: &str) -> String {
 
 /// The commands under one heading of the runbook, for this cluster.
 fn runbook(heading: &str) -> String {
-    let commands = docs::section("docs/rotate-ca.md", heading).unwrap();
+    let commands = docs::section("docs/maintenance.md", heading).unwrap();
     assert!(!commands.is_empty(), "{heading}");
     commands
         .join("\n")

@@ -32,7 +32,7 @@ fn a_bad_patch_under_argo_cd() {
         let env = &TestEnv::attach(bed).await;
         Controller::ArgoCd.reset(env).await;
         add_parent(env).await;
-        let role = docs::section("docs/emergency-override.md", "To pause Argo CD").unwrap();
+        let role = docs::section("docs/gitops.md", "To pause Argo CD").unwrap();
         incident(env, Controller::ArgoCd, role).await;
     });
 }
@@ -42,7 +42,7 @@ fn a_bad_patch_under_flux() {
     SharedBed::new(|| options(Manager::Flux)).run(async |bed| {
         let env = &TestEnv::attach(bed).await;
         Controller::Flux.reset(env).await;
-        let role = docs::section("docs/emergency-override.md", "To pause Flux").unwrap();
+        let role = docs::section("docs/gitops.md", "To pause Flux").unwrap();
         incident(env, Controller::Flux, role).await;
     });
 }
@@ -161,15 +161,14 @@ async fn incident(env: &TestEnv, controller: Controller, pause_role: Vec<String>
     std::fs::write(env.bed.state().join("fixed.yaml"), text(FIXED)).unwrap();
     // The user keeps only the roles of the guide.
     types(env, "admin", r#"kubectl get rolebindings,clusterrolebindings -A -o 'jsonpath={range .items[?(@.subjects[0].name=="editor")]}{.kind}/{.metadata.name} -n={.metadata.namespace}{"\n"}{end}' | xargs -L1 kubectl delete"#, 0).await;
-    for command in docs::section("docs/emergency-override.md", "Grant the roles")
+    for command in docs::section("docs/gitops.md", "Grant the roles")
         .unwrap()
         .iter()
         .chain(&pause_role)
     {
         types(env, "admin", command, 0).await;
     }
-    let [check, fix, list] =
-        &docs::section("docs/emergency-override.md", "Fix a bad patch").unwrap()[..]
+    let [check, fix, list] = &docs::section("docs/gitops.md", "Fix a bad patch").unwrap()[..]
     else {
         panic!("the guide has other steps");
     };

@@ -45,7 +45,7 @@ fn the_upgrade_sends_nothing_and_the_advice_of_doctor_cleans_the_join_secret() {
             node.reconfigure(text, ApplyMode::Now);
         }
         run(&format!("{}/kubectl-ichor config import --rendered . --of demo --base-dir base | kubectl apply -f - && {READY}", build(RELEASE).display())).await;
-        for command in docs::section("docs/add-machine.md", "Create the join Secret").unwrap() {
+        for command in docs::section("docs/machines.md", "Create the join Secret").unwrap() {
             run(&command).await;
         }
 

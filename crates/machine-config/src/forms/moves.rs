@@ -30,7 +30,7 @@ pub enum Loss {
     #[error("the API server cannot start from KubeAPIServerConfig without {}. Add to the patch what is missing, as in deploy/examples/moves/api-server.yaml", .0.join(" and "))]
     Unstartable(Vec<&'static str>),
     /// These settings would no longer be in effect.
-    #[error("the move to the other form would drop {}. Set the same in the new form{}. To accept a loss, add its path to spec.allow", printable(&abridged(.0, NAMED)), if .0.iter().any(|path| path.contains(".oidc-")) { ", and OIDC as jwt in KubeAuthenticationConfig" } else { "" })]
+    #[error("the move to the other form would drop {}. Set the same in the new form{}. To drop a value, add its path to spec.allow", printable(&abridged(.0, NAMED)), if .0.iter().any(|path| path.contains(".oidc-")) { ", and OIDC as jwt in KubeAuthenticationConfig" } else { "" })]
     Settings(Vec<String>),
 }
 

@@ -34,7 +34,7 @@ fn flagged(flag: &str) -> String {
 fn page() -> Result<String, std::fmt::Error> {
     let mut out = String::from(
         "# Configuration paths\n\n<!-- Generated from crates/machine-config/src/risk/table.rs. Do not edit. -->\n\n\
-        [Supported settings](../supported-settings.md) explains these tables. A path covers everything below it,\n\
+        [TalosConfigPatch](talosconfigpatch.md) explains these tables. A path covers everything below it,\n\
         and the longest match applies.\n\n## How changes are applied\n\n| Applied | Paths | Note |\n|---|---|---|\n",
     );
     for (risk, paths) in table::RISKS {
@@ -81,7 +81,7 @@ fn page() -> Result<String, std::fmt::Error> {
         writeln!(out, "| {subject} | {} |", code(paths))?;
     }
     let checks = crate::network::Check::ALL.map(crate::network::Check::name);
-    let subject = "Checks of the [network](patches.md#damage-that-shows-later) and of [mounts](patches.md#volumes)";
+    let subject = "Checks of the [network](talosconfigpatch.md#network-checks) and of [mounts](talosconfigpatch.md#volumes)";
     writeln!(out, "| {subject} | {} |", code(&checks.join(" ")))?;
     out += "\n## Effects that show later\n\n| Paths | Note in `config plan` |\n|---|---|\n";
     for (note, paths) in table::UNTESTED {

@@ -12,10 +12,10 @@ fn row(gate: Gate) -> String {
         Gate::Window => "[Maintenance windows](#maintenance-windows)",
         Gate::Pace => "[The order, `delay`, zones and `maxUnavailable`](#order-and-concurrency)",
         Gate::Pods => "Another operation awaits the [DaemonSets](#daemonsets) of a Ready machine",
-        Gate::Losses => "[Losses](#recovery) of other machines",
+        Gate::Losses => "[Losses](#damage-and-recovery) of other machines",
         Gate::LostWorkloads => "[Lost workloads](#lost-workloads)",
         Gate::HealthChecks => "[Health checks](#health-checks)",
-        Gate::Storage => "[Replicated storage](#replicated-storage)",
+        Gate::Storage => "[Replicated storage](../../docs/storage.md)",
         Gate::Workloads => "[Evicted workloads](#evicted-workloads)",
         Gate::LastNode => {
             "[Only this one of several control planes accepts pods](#clusters-that-cannot-avoid-downtime)"
@@ -62,11 +62,9 @@ fn reference_is_current() {
     .map(row)
     .join("\n");
     let header = "| Check | Automatic | Requested | Correction | Undo | Repair | After [`start`](#start-a-change-now) |\n|---|---|---|---|---|---|---|";
-    let table = format!("{header}\n{rows}").replace("](#", "](../reference/rollouts.md#");
-    let path = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../docs/development/rollout-gates.md"
-    );
+    let table =
+        format!("{header}\n{rows}").replace("](#", "](../../docs/reference/taloscluster.md#");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/README.md");
     let page = std::fs::read_to_string(path).unwrap();
     let (before, rest) = page.split_once(BEGIN).unwrap();
     let (_, after) = rest.split_once("\n\n").unwrap();

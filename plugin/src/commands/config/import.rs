@@ -41,7 +41,7 @@ pub struct ImportArgs {
     pub rendered: Option<PathBuf>,
     /// With --rendered, also create controlplane.yaml and worker.yaml for new machines in this directory
     ///
-    /// They have the cluster's keys and Talos' defaults, but not the settings of the patches
+    /// They have the cluster's keys and Talos' defaults, but not the settings of the patches. The input can also be the output of config render
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, conflicts_with_all = ["files", "partial"])]
     pub base_dir: Option<PathBuf>,
     /// Write a Kustomize directory instead of printing: the TalosCluster in Observe mode, its machines and its patches

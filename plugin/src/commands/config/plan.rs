@@ -17,6 +17,11 @@ use crate::ui::io::Io;
 use crate::view::config::plan::Report;
 
 /// Preview which machines a patch reaches and how each path is applied. Changes nothing
+///
+/// Exits with 3 if a setting is invalid or refused, or if the patches set both forms of a setting.
+///
+/// The effect `Install` counts from the next installation, upgrade or volume creation. `ClusterWide` affects Kubernetes
+/// objects, which Talos may not update or remove.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("config plan -f patches.yaml"))]
 pub struct ConfigPlanArgs {

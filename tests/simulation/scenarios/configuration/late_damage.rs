@@ -130,7 +130,7 @@ fn jumbo_frames_need_consent_unless_the_machine_has_them() {
         plans(
             world,
             &link(9000),
-            &["Held", "refused without mtu in spec.allow"],
+            &["Held", "withheld without mtu in spec.allow"],
         )
         .await;
         world.create(

@@ -22,6 +22,8 @@ pub fn pages_in(root: &Path) -> Vec<PathBuf> {
         "docs/development",
         "docs/reference",
         "deploy/examples",
+        "crates/rollout",
+        "tests",
     ];
     let folders = folders.map(|folder| root.join(folder));
     let files = folders.iter().filter_map(|folder| folder.read_dir().ok());

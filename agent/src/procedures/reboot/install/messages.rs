@@ -51,7 +51,7 @@ pub fn with_pending(subject: Subject<'_>, message: &str) -> String {
 
 pub fn fell_back(machine: &TalosMachine) -> Obstacle {
     if ichor_upgrade::rollback::is_rolled_back(machine) {
-        let message = "the machine was rolled back. Delete this operation, because a resume installs its image again";
+        let message = "the machine was rolled back. Cancel this operation, because a resume installs its image again";
         return refusal(InstallReason::FallbackBoot, message.to_owned());
     }
 
