@@ -3,7 +3,7 @@
 //! All checks use direct reads. Only `Alone`, which concerns every machine, uses the cache until the
 //! final check before a call.
 //!
-//! An input that cannot be read never counts as safe:
+//! An input that cannot be read has this result:
 //!
 //! | Unknown input | Result | Waiver |
 //! |---|---|---|

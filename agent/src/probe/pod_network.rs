@@ -2,6 +2,7 @@
 //!
 //! The probe runs before and during a trial of network settings, with one end on the changed machine. Machines that
 //! have such a connection go first. A pod that has left, or whose other Node is not Ready, does not count.
+//! A refused connection counts as working, because the refusal crossed the network.
 
 use std::io::ErrorKind;
 use std::time::Duration;

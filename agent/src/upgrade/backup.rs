@@ -1,5 +1,7 @@
 //! Takes a verified backup before the first machine of a minor upgrade, and again before its last
 //! control plane. Each backup is a TalosOperation, so the gate keeps nothing in memory.
+//!
+//! A backup is requested only after the next machine has passed its other checks, so a blocked upgrade takes none.
 
 use std::time::Duration;
 

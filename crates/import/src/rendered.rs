@@ -1,9 +1,9 @@
 //! Implements `--rendered`: divides complete machine configurations into shared, role and host patches.
 //!
 //! A document or list goes into a shared patch only if it is equal as a whole. All `LinkAliasConfig` documents count as
-//! one, and so do all `KubeAuthorizerConfig` documents, because their order matters. A configuration that has
-//! `cluster.ca` beside `KubeNetworkConfig` or `KubeAPIServerConfig` is compared with the defaults of both Talos 1.13 and
-//! 1.14, so its patches are longer.
+//! one, and so do all `KubeAuthorizerConfig` documents, because their order matters. To keep that order, a patch may
+//! delete a generated authorizer and add it again. A configuration that has `cluster.ca` beside `KubeNetworkConfig` or
+//! `KubeAPIServerConfig` is compared with the defaults of both Talos 1.13 and 1.14, so its patches are longer.
 //!
 //! Generated values are left out even if the user set them explicitly. The import fails if the patches would change
 //! one of the configurations.

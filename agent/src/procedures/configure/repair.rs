@@ -1,7 +1,7 @@
 //! Recognizes the change that an unhealthy machine needs in order to recover.
 //!
-//! A repair borrows the lock of a reboot for each of its calls. The Lease keeps naming the reboot, so no other work can
-//! start.
+//! A repair borrows the lock of a reboot for each of its calls, and only after the new boot. The Lease keeps naming the
+//! reboot, so no other work can start.
 
 use ichor_api::TalosMachine;
 use ichor_api::conditions::MachineReadyReason;

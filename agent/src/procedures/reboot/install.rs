@@ -3,7 +3,7 @@
 //! `status.installation` of the machine outlives its operation, so that no later operation installs
 //! a second time in the same boot, or boots the image unknowingly.
 //!
-//! An upgrade of one machine takes these steps under the cluster lock:
+//! An upgrade of one machine takes these steps, the first five under the cluster lock:
 //!
 //! 1. Pin the running Kubernetes images, which would otherwise change to the defaults of the new Talos version.
 //! 2. Drain the Node and run the installer. Installers run one at a time, even if workers drain and boot in parallel.

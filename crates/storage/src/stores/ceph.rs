@@ -6,7 +6,7 @@
 //! | A monitor | The Ready monitors on other Nodes are no majority, or `MON_DOWN` names any but this machine's stopped monitor. |
 //! | An OSD | Ceph reports degraded, unavailable or unfound data, or an error other than `AUTH_INSECURE_*` and `MGR_MODULE_ERROR`. |
 //! | An OSD | All OSDs are on this machine, or a pool has one copy or the failure domain `osd`. A rollout's plan only warns. |
-//! | Either | Rook cannot reach Ceph, its status is stale, or it has not checked 30 seconds after such a daemon started or stopped. |
+//! | Either | Rook cannot reach Ceph, its status is stale, or another OSD or monitor started or stopped later than 30 seconds before Rook's last check. |
 //!
 //! The status can be about 90 seconds old: Ceph takes up to 30 seconds to notice an unreachable daemon, and Rook copies
 //! the status every 60 seconds.
