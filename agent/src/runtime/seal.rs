@@ -1,5 +1,6 @@
 //! Encrypts the secret values that are recorded in a machine's status, which every viewer can read.
-//! The key is generated once and stored in a Secret in the agent's namespace.
+//! The key is generated once and stored in a Secret in the agent's namespace. It also protects
+//! `status.overwrittenConfiguration`, and does not depend on a talosconfig, so renewing one does not affect it.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;

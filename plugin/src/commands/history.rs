@@ -23,12 +23,14 @@ use crate::view::history::{report, table};
 ///
 /// STARTED is in local time on a terminal, and in UTC on a pipe. In STATE, `superseded` means that a new target or edit
 /// took over, and `not seen again` that a machine was reset but did not reappear. MACHINES counts the finished and the
-/// targeted machines. DETAILS has the last problem that paused the change, lasted a minute or was undone, then the users,
-/// the change that this one undoes, and a patch's settings. A patch has no user, but its override does.
+/// targeted machines. DETAILS starts with the last problem that paused the change, lasted a minute or was undone. It then
+/// names the users who requested, paused, resumed or canceled the change, the change that this one undoes, and the settings
+/// that a patch changed. A patch has no user, but its override does.
 ///
-/// Messages are cut at 240 bytes, and lists at 480. `history MACHINE` includes every change whose list was cut, because
-/// the machine may be among the omitted names. Cluster deletions, machines that the agent never identified, and an
-/// unchanged patch that reaches another machine are not listed.
+/// Messages are cut at 240 bytes, and omitted if they could quote a patch. Lists of machines or settings are cut at 480
+/// bytes. `history MACHINE` includes every change whose list was cut, because the machine may be among the omitted names.
+/// Cluster deletions, machines that the agent never identified, and an unchanged patch that reaches another machine are
+/// not listed.
 ///
 /// JSON entries are ordered by their end, newest first. Select them by `type`. `change` is the record in the
 /// TalosHistory. `outcome` is empty for an unfinished change, and `TakenBack` for a canceled removal. `requestedBy` is

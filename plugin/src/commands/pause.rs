@@ -23,8 +23,8 @@ use crate::ui::io::Io;
 
 /// Pause one rollout, or the automatic rollouts of a cluster
 ///
-/// pause tcl/demo pauses the automatic rollouts of that cluster, which requires --override if Git manages it. pause --of
-/// demo pauses only the cluster's one unfinished rollout.
+/// With tcl/NAME, pauses the automatic rollouts of that cluster, which requires --override if Git manages it. With
+/// --of NAME, pauses only the cluster's one unfinished rollout.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("pause reboot-demo-x7k2p", "pause tcl/demo"))]
 #[command(mut_arg("of", |of| of.conflicts_with("target")))]

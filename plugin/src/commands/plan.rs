@@ -33,7 +33,7 @@ use crate::view::render;
 /// `objects` or `machines`. A pod's `action` is `Evict`, `Skip`, `Wait` or `Refuse`, and `blockedBy` is the name of a
 /// PodDisruptionBudget, `Unmanaged`, `EmptyDir` or null.
 ///
-/// Some rules, such as `live-etcd`, belong to the agent. They can block a change, but never refuse a request.
+/// Admission does not evaluate some rules, such as `live-etcd`. The agent checks them, and blocks the change if they fail.
 #[derive(Args, Clone, Debug)]
 #[command(
     after_help = examples!("plan upgrade --talos v1.14.1", "plan remove cp-1 -o wide", "plan reboot --role worker")

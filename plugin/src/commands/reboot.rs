@@ -14,8 +14,9 @@ use crate::ui::io::Io;
 ///
 /// With -w or --queue, a blocked reboot stays queued.
 ///
-/// Otherwise, the command deletes a blocked operation again and exits with 4, or with 1 if the deletion fails. If the
-/// agent does not report within 15 seconds, or the operation already existed, the operation stays and the exit code is 0.
+/// Without those flags, the command deletes a blocked operation, even one that only waits for the cluster lock, and exits
+/// with 4, or with 1 if the deletion fails. If the agent does not report within 15 seconds, or the operation already
+/// existed, the operation stays and the exit code is 0.
 /// With `-w`, the operation also stays after Ctrl-C, and the exit code 4 means that it has paused.
 ///
 /// `-o json` prints one AuditRecord when the request is stored, even with `-w`. The record adds `machines`, `dryRun` and

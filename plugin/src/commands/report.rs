@@ -27,7 +27,7 @@ use crate::ui::output;
 
 /// Write an archive for a bug report, without secrets
 ///
-/// The archive holds the versions, Ichor's objects and Events, the output of why, and the agent's logs if you may read them. No Secret is read, and patch values are left out. In messages and logs, any word that Ichor does not know is replaced by ***. Object names and machine addresses are kept.
+/// The archive contains the versions, Ichor's objects and Events, the output of why, and the agent's logs if you may read them. No Secret is read, and patch values are left out. In messages and logs, any word that Ichor does not know is replaced by ***. Object names and machine addresses are kept.
 ///
 /// IDs, versions and times are kept too. An unquoted word or a number of up to five digits from a patch can stay in a
 /// message, if it is shorter than four characters or comes from a Secret or a deleted patch. The archive has mode 0600.

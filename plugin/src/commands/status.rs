@@ -23,12 +23,12 @@ use crate::watch::{Frame, Watch};
 
 /// Show the status of clusters, or of one object
 ///
-/// The column ETCD is leader, voter, unhealthy, learner or unstarted. In the JSON of a patch, the field state is absent
-/// with -w, and when the change is done.
+/// Shows the state that the agent last reported. The first line says "needs action" exactly when why exits with 4.
 ///
-/// The first line says "needs action" exactly when `why` exits with 4. The table marks cordoned machines, and shows
+/// The column ETCD is leader, voter, unhealthy, learner or unstarted. The table marks cordoned machines, and shows
 /// versions while they differ. `-o wide` adds every worker and the full messages. `status OPERATION` lists all machines
-/// of a rollout, also those that `-w` omits when there are more than 12.
+/// of a rollout, also those that `-w` omits when there are more than 12 machines. In the JSON of a patch, `state` is
+/// absent with `-w`, and when the change is done.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("status", "status cp-1 -w", "status tcp/inotify"))]
 #[command(mut_arg("of", |of| of.conflicts_with("name")))]

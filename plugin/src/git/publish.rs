@@ -10,8 +10,8 @@
 //! | The same, but it is an `[override]` or was opened manually, and the new change is no override | A separate pull request |
 //! | Changes anything else, including in commits that a user added | A separate pull request |
 //!
-//! Only an override updates a pull request that has the prefix `[override]` or that a person opened. The push is never
-//! forced, and never reuses the branch of a merged or closed pull request.
+//! The branch is `ichor/<verb>-<name>`. The push is never forced, and never reuses the branch of a merged or closed pull
+//! request. If an override supersedes an earlier one, the earlier description is marked **Outdated**, and the user closes it.
 
 use super::branch::{self, OVERRIDE, is_about, is_override, lists, mark};
 use super::{Access, Change, Checkout, Error, Host, Prepared, PullRequest, Remote, Work, checkout};

@@ -40,8 +40,8 @@ pub(super) async fn judge(
     Ok(admitted)
 }
 
-/// The result of a check reveals the objects, so its author must be allowed to read them. Returns
-/// a warning if the kind is unknown.
+/// The result of a check reveals the objects, so its author must be allowed to read them. For a kind
+/// that is not installed yet, that means every resource of its API group, and the result is a warning.
 async fn require_list(
     judge: &Judge,
     request: &Request,

@@ -2,6 +2,7 @@
 //!
 //! While Ichor is being upgraded, an older pod can admit an operation without knowing its rules.
 //! Only the agent's account can write status, so a record there proves that the rules were applied.
+//! Without the record, an operation that requires the verb `override` fails after a minute with `NotActedOn`.
 
 use std::time::Duration;
 

@@ -20,8 +20,8 @@ use crate::view::config::plan::Report;
 ///
 /// Exits with 3 if a setting is invalid or refused, or if the patches set both forms of a setting.
 ///
-/// The effect `Install` counts from the next installation, upgrade or volume creation. `ClusterWide` affects Kubernetes
-/// objects, which Talos may not update or remove.
+/// A setting with the effect `Install` applies at the next installation, upgrade or volume creation. One with `ClusterWide`
+/// affects Kubernetes objects, which Talos may not update or remove.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = examples!("config plan -f patches.yaml"))]
 pub struct ConfigPlanArgs {
