@@ -1,4 +1,6 @@
 //! Records each machine's progress in a TalosOperation, and derives the operation's phase and pause.
+//!
+//! A pause does not stop a reboot that was already sent, and the failure of that reboot is still reported.
 
 use std::time::Duration;
 

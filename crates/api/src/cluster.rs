@@ -115,7 +115,7 @@ pub struct GitOpsSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KubernetesSpec {
-    /// The Kubernetes version to upgrade to, such as `v1.37.0`. If omitted, Ichor does not change the version.
+    /// The Kubernetes version to upgrade to, such as `v1.37.0`. If omitted, Ichor does not change the version. An upgrade changes only image tags, so private repositories and the kubelet's `-fat` or `-slim` variant stay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(max = 64), regex(pattern = crate::upgrade::VERSION_PATTERN))]
     pub version: Option<String>,
