@@ -175,7 +175,7 @@ pub struct TalosConfigPatchStatus {
     /// The number of machines on which the patch could not be applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<i32>,
-    /// The state of the patch on each target machine.
+    /// The state of the patch on each target machine. With many patches, this list can lag by minutes, and the `ConfigApplied` condition of each TalosMachine is more current.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = kube::core::ListMerge::Map(vec!["name".into()]))]
     pub machines: Vec<PatchedMachine>,

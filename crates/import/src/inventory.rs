@@ -1,9 +1,9 @@
 //! Collects the versions, installers and machines that the input describes.
 //!
 //! An installer comes from the complete configuration, or else from a patch, or else from the tool's fields. Omni's
-//! images, and a custom image with a digest or a suffix in its tag, get no entry. A schematic with `meta` or overlay
-//! options requires `--against`. An address or installer that uses a secret is left out. If the input lists no
-//! control plane, the count is 1.
+//! images, the tools' default installers, and a custom image with a digest or a suffix in its tag get no entry. A
+//! schematic with `meta` or overlay options requires `--against`. An address or installer that uses a secret is left
+//! out. If the input lists no control plane, the count is 1.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

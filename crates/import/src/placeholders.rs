@@ -3,7 +3,7 @@
 //! A secret manager's reference or an encrypted value (`op://`, `ref+vault://`, `ENC[`) cannot be imported, except in
 //! text of several lines, where it only causes a warning. A template fails if it passes such a reference to a
 //! function that would disguise it, such as `b64enc`. With `--partial`, only the setting or document that has the
-//! value is omitted.
+//! value is omitted. With `--env-file`, a placeholder must be replaced, or escaped as its format allows.
 
 use ichor_machine_config::patch_text::PatchError;
 use ichor_machine_config::yaml;

@@ -1,6 +1,7 @@
 //! The reverse of an import: merges manifests into a complete configuration for each machine.
 //!
 //! Sysctls and sysfs values go to `machine.sysctls` and `machine.sysfs`, unless the base has their documents.
+//! For a Talos version that is newer than the supported ones, the base may have unknown documents and fields.
 
 mod versions;
 

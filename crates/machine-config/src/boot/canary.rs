@@ -7,6 +7,9 @@
 //! includes the canary moves the change to its own first machine, and rebooting any other machine alone applies no
 //! untested change. `--pending` and automatic reboots skip a machine whose changes cannot be staged. A machine with
 //! an installed but unbooted image stages nothing. Removing a value follows the same steps as setting one.
+//!
+//! Only the canary's TalosMachine records a failed boot. If that machine is removed or replaced, or its removal is
+//! canceled, before the patch is fixed, the value is staged on a new canary.
 
 use std::collections::BTreeMap;
 
