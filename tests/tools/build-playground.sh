@@ -4,7 +4,7 @@
 source "$(dirname "${BASH_SOURCE[0]}")/../../deploy/lib.sh"
 cd "$root"
 
-echo "Building the agent, the plugin and a simulated cluster. The first build takes 5 to 10 minutes on two cores."
+echo "Building the agent, the plugin and a simulated cluster. The first build takes 7 to 10 minutes on two cores."
 [ "$(uname -s)" = Linux ] || die "nothing was built, because the simulated cluster requires Linux"
 require_compilers
 has git || die "nothing was built, because git is not installed. On Debian or Ubuntu, run: apt-get install git"

@@ -45,7 +45,7 @@ pub async fn judge(judge: &Judge, request: &Request) -> Result<Admitted, Refusal
         NAMESPACE_GUARD,
         format!(
             "Namespace {name} contains {} ({}), and deleting a namespace neither drains nor wipes machines. \
-             Remove the machines first, or turn off this protection: {unguard}",
+             To keep the machines running, delete their TalosClusters first, with deletionPolicy: Orphan. Or turn off this protection: {unguard}",
             count(held.len(), "TalosMachine"),
             list(&held),
         ),

@@ -88,7 +88,7 @@ spec:
         variables.new.spec.?nodeName == variables.old.spec.?nodeName
       reason: Forbidden
       messageExpression: >-
-        'spec.nodeName of ' + variables.what + ' cannot be changed while the machine is being removed [rule: frozen]'
+        'spec.nodeName of ' + variables.what + ' cannot be changed while the machine is being removed. To cancel the removal: kubectl ichor cancel ' + variables.at + ' [rule: frozen]'
     - expression: >-
         request.resource.resource != 'talosmachines' || variables.holder ||
         !['ichor.maesh.dev/allow-last-worker', 'ichor.maesh.dev/accept-closed-port', 'ichor.maesh.dev/accept-loss', 'ichor.maesh.dev/adopt-cluster', 'ichor.maesh.dev/etcd-member-id', 'ichor.maesh.dev/overwrite-configuration'].exists(a,
