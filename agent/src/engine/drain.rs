@@ -1,6 +1,7 @@
 //! The drain step: evicts a Node's pods, moves the agent's own pods last, and waits for volumes to detach.
 //!
 //! On a Node that is not Ready, the drain does not wait for terminating pods, because the kubelet cannot delete them.
+//! The removal of a dead machine also leaves a pod that is not Ready, if a PodDisruptionBudget prevents its eviction.
 //! An agent replica that takes over starts `spec.drain.timeout` again. An agent with a single replica is not moved:
 //! Kubernetes replaces it when the Node goes down.
 
