@@ -562,6 +562,7 @@ spec:
                 description: >-
                   The directories with files that a wipe would erase, other than those of Talos
                   and Kubernetes. The agent looks for them every five minutes, and before a wipe.
+                  `kubectl ichor plan remove` reads this field.
                 items:
                   type: string
                 nullable: true
@@ -703,8 +704,8 @@ spec:
                   properties:
                     generation:
                       description: >-
-                        Set if an earlier release held the change. It stays held while the patch has
-                        this generation.
+                        Set if an earlier release withheld the change. The change stays withheld while
+                        the patch has this generation.
                       format: int64
                       nullable: true
                       type: integer
@@ -721,7 +722,7 @@ spec:
                       description: The TalosConfigPatch that requests the change.
                       type: string
                     reason:
-                      description: "Why the change is held: `Guarded`, `NeedsUpgrade`, `NeedsFile`, `AwaitsCanary`, `InUse`, `NeedsReinstall`, `NeedsWipe`, `KeyUnavailable` or `Unsupported`."
+                      description: "Why the change is withheld: `Guarded`, `NeedsUpgrade`, `NeedsFile`, `AwaitsCanary`, `InUse`, `NeedsReinstall`, `NeedsWipe`, `KeyUnavailable` or `Unsupported`."
                       enum:
                       - Guarded
                       - NeedsUpgrade
@@ -1708,7 +1709,8 @@ spec:
               wipedVolumes:
                 description: >-
                   The user volumes that a wipe of the system partitions would destroy. Absent
-                  until the agent has read the machine configuration.
+                  until the agent has read the machine configuration. A volume that was added with
+                  `talosctl` appears after the next boot, but the check before a wipe always finds it.
                 items:
                   description: A user volume that a wipe destroys.
                   properties:

@@ -646,7 +646,7 @@ spec:
               blockedSince:
                 description: >-
                   When a safety rule started blocking the current machine. By default, the
-                  operation pauses after an hour.
+                  operation pauses after an hour. A restart of the agent does not reset that time.
                 format: date-time
                 nullable: true
                 type: string
@@ -738,7 +738,7 @@ spec:
                           description: The kind, namespace and name, such as `Deployment kube-system/coredns`.
                           type: string
                         reason:
-                          description: Why the object was not applied.
+                          description: "Why the object was not applied. With `ArgoCD`, `Flux` or `Helm`, upgrade the object in that tool. `OtherInventory`: its annotation `config.k8s.io/owning-inventory` names another inventory. `UserManifest`: it comes from an inline or extra manifest and differs from the cluster, so apply it yourself. `Deleted`: somebody deleted it after Talos created it. `Obsolete`: Talos no longer generates it, so delete it if nothing uses it."
                           enum:
                           - ArgoCD
                           - Flux

@@ -69,7 +69,7 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          A TalosCluster holds the credentials and shared settings of a Talos Linux
+          A TalosCluster has the credentials and shared settings of a Talos Linux
           cluster, and reports the health of its etcd.
         properties:
           spec:
@@ -91,17 +91,17 @@ spec:
                 properties:
                   keep:
                     default: 30
-                    description: >-
-                      How many backups to keep. Scheduled backups, upgrade backups and each user's
-                      manual backups are counted separately. With `0`, none is deleted.
+                    description: |-
+                      How many backups to keep. Scheduled backups, upgrade backups and each user's manual backups are counted separately. With `0`, none is deleted.
+                      Manual backups without a recorded user are counted together.
                     format: int32
                     maximum: 1000.0
                     minimum: 0.0
                     type: integer
                   recipients:
-                    description: >-
-                      The age public keys to encrypt to. Each matching private key can decrypt a
-                      backup. Changing them outside Git requires the RBAC verb `override`.
+                    description: |-
+                      The age public keys to encrypt to. Each matching private key can decrypt a backup. Changing them outside Git requires the RBAC verb `override`.
+                      Use either X25519 keys or post-quantum keys, not both. SSH keys and age plugins are not supported.
                     items:
                       maxLength: 2048
                       type: string
@@ -119,14 +119,17 @@ spec:
                         minLength: 1
                         type: string
                       ca:
-                        description: >-
-                          The PEM certificates to trust for the endpoint. Defaults to the public
-                          certificate authorities.
+                        description: |-
+                          The PEM certificates to trust for the endpoint, instead of the public certificate authorities. Give either a private
+                          CA, or the store's own certificate, such as a self-signed one. The store's own certificate is then accepted whatever
+                          its names and dates.
                         maxLength: 16384
                         minLength: 1
                         type: string
                       credentialsSecretRef:
-                        description: "A Secret with the keys `accessKeyID` and `secretAccessKey`. Requires the label `ichor.maesh.dev/credentials: backup`."
+                        description: |-
+                          A Secret with the keys `accessKeyID` and `secretAccessKey`. Requires the label `ichor.maesh.dev/credentials: backup`.
+                          The agent never takes credentials from its environment or from instance metadata.
                         properties:
                           name:
                             description: The name of a Secret in the same namespace.
@@ -137,9 +140,9 @@ spec:
                         - name
                         type: object
                       endpoint:
-                        description: >-
-                          The URL of the store, without the bucket. Defaults to the AWS endpoint of the
-                          region.
+                        description: |-
+                          The URL of the store, without the bucket. Defaults to the AWS endpoint of the region.
+                          The agent honors the environment variables `HTTPS_PROXY` and `NO_PROXY`, which the chart value `extraEnv` can set.
                         maxLength: 512
                         minLength: 1
                         type: string
@@ -161,9 +164,9 @@ spec:
                     - credentialsSecretRef
                     type: object
                   schedule:
-                    description: >-
-                      When to take backups, in the syntax of a CronJob, such as `0 */6 * * *` or
-                      `@daily`. Without it, backups are taken only on request and before upgrades.
+                    description: |-
+                      When to take backups, in the syntax of a CronJob, such as `0 */6 * * *` or `@daily`. Without it, backups are taken only on request and before upgrades.
+                      Backups ignore maintenance windows, pauses and holds. After several missed times, the agent takes one backup.
                     maxLength: 128
                     minLength: 1
                     type: string
@@ -321,7 +324,7 @@ spec:
                 nullable: true
                 properties:
                   credentialsSecretRef:
-                    description: "A Secret with a kubeconfig, in the key `kubeconfig` or `value`. Requires the label `ichor.maesh.dev/credentials: kubernetes`. Omit it for the cluster that the agent runs in."
+                    description: "A Secret with a kubeconfig, in the key `kubeconfig` or `value`. Requires the label `ichor.maesh.dev/credentials: kubernetes`. Omit it for the cluster that the agent runs in. A Kubernetes upgrade connects with a client certificate from Talos, so the server must not be a proxy that terminates TLS."
                     nullable: true
                     properties:
                       name:
@@ -335,7 +338,8 @@ spec:
                   version:
                     description: >-
                       The Kubernetes version to upgrade to, such as `v1.37.0`. If omitted, Ichor does
-                      not change the version.
+                      not change the version. An upgrade changes only image tags, so private
+                      repositories and the kubelet's `-fat` or `-slim` variant stay.
                     maxLength: 64
                     pattern: ^v?[1-9][0-9]{0,3}(\.(0|[1-9][0-9]{0,3})){2}(-[0-9A-Za-z][0-9A-Za-z.-]*)?$
                     type: string
@@ -355,7 +359,8 @@ spec:
                     description: >-
                       Allows automatic reboots of the only control plane or the last worker, and
                       upgrades of the only API server. Only a GitOps service account or a user with the
-                      RBAC verb `override` can enable it.
+                      RBAC verb `override` can enable it. A Node under pressure does not count as another
+                      worker.
                     type: boolean
                   delay:
                     description: >-
@@ -366,7 +371,11 @@ spec:
                     pattern: ^([0-9]{1,5}h)?([0-9]{1,5}m)?([0-9]{1,6}s)?([0-9]{1,6}ms)?$
                     type: string
                   healthChecks:
-                    description: Checks that must all pass before each machine starts.
+                    description: >-
+                      Checks that must all pass before each machine starts. The agent also evaluates
+                      them after each edit of the TalosCluster, and every 30 seconds while one fails or
+                      work is pending. For another cluster than the agent's, the user in the
+                      kubeconfig needs `list` on the objects.
                     items:
                       description: A condition on objects in the managed cluster.
                       properties:
@@ -384,7 +393,11 @@ spec:
                         expression:
                           description: >-
                             A CEL expression that must be true for every selected object. Its variables are
-                            `metadata`, `spec`, `status`, `data`, and `object` for the whole object.
+                            `metadata`, `spec`, `status`, `data`, and `object` for the whole object. It can
+                            use the macros `has`, `all`, `exists`, `exists_one`, `filter` and `map`, the
+                            functions `size`, `contains`, `startsWith` and `endsWith`, type conversions and
+                            optional values. The limits are 32 levels of nesting, about 100,000 processed values
+                            for each object, and 10 seconds for the check.
                           maxLength: 1024
                           minLength: 1
                           type: string
@@ -431,7 +444,8 @@ spec:
                   windows:
                     description: >-
                       The periods in which the agent may start automatic work that drains or restarts
-                      something. Defaults to any time.
+                      something. Defaults to any time. While all windows are closed, `kubectl ichor
+                      why` and the alerts still report a check that would block the work.
                     items:
                       description: A recurring period for automatic work.
                       properties:
@@ -443,7 +457,9 @@ spec:
                         schedule:
                           description: >-
                             When the window opens, in the syntax of a CronJob, such as `0 2 * * SUN` or
-                            `@weekly`.
+                            `@weekly`. If both day fields are restricted, either must match, or both if one
+                            starts with `*` or `?`. An open step in the day of the week, such as `1/2`, runs up
+                            to 7 (Sunday). A date that never occurs is refused.
                           maxLength: 128
                           minLength: 1
                           type: string
@@ -518,14 +534,18 @@ spec:
                   pins:
                     description: >-
                       Talos versions that selected workers run instead of `version`, whether older or
-                      newer. The first matching entry applies. A pin never downgrades a machine.
+                      newer. The first matching entry applies. A pin never downgrades a machine. A new
+                      machine without Talos installs its pinned version, but a wipe keeps the
+                      installed one. An upgrade operation leaves a pinned worker out, unless it names that
+                      worker.
                     items:
                       description: The Talos version of a set of workers.
                       properties:
                         target:
                           description: >-
                             The workers that run this version. A selected control plane keeps the cluster's
-                            version.
+                            version. A label change that alters a worker's pin requires permission to update
+                            the TalosCluster.
                           properties:
                             machines:
                               description: Selects TalosMachines in the same namespace by name.
@@ -646,6 +666,7 @@ spec:
                       The installers for selected machines. The first matching entry applies. Other
                       machines keep their schematic, platform and Secure Boot setting. Only a GitOps
                       service account or a user with the RBAC verb `override` can change this list.
+                      Removing an entry leaves its machines as they are, unless another entry matches.
                     items:
                       description: The installer for a set of machines.
                       properties:
@@ -661,7 +682,9 @@ spec:
                           description: >-
                             The name of the overlay in the repository's schematic, such as `rpi_generic`,
                             or `none`. A machine that runs an overlay may not boot without it, so it changes
-                            its schematic only if this field or `extensions` is set.
+                            its schematic only if this field or `extensions` is set. `none` drops the overlay.
+                            The agent trusts both fields, so first run `kubectl ichor plan upgrade`, which
+                            compares the overlays.
                           maxLength: 128
                           minLength: 1
                           type: string
@@ -669,7 +692,8 @@ spec:
                           description: >-
                             The installer image without a tag, such as
                             `factory.talos.dev/metal-installer/SCHEMATIC`. The Talos version is the tag. Machines that run another schematic are
-                            upgraded to this one.
+                            upgraded to this one. The older name `factory.talos.dev/installer/SCHEMATIC` is
+                            the image for `metal`, and is refused on other platforms.
                           maxLength: 440
                           pattern: ^[A-Za-z0-9][A-Za-z0-9.-]*(:[0-9]{1,5})?(/[a-z0-9][A-Za-z0-9._-]*)+$
                           type: string
@@ -789,7 +813,9 @@ spec:
                     description: >-
                       The number or percentage of workers that may be unavailable during a rollout,
                       including those that already are. A percentage rounds down, to at least 1. With
-                      `0` or `0%`, no worker starts.
+                      `0` or `0%`, no worker starts. A worker is unavailable while it runs a trial or its
+                      Node is NotReady or missing, unless it was skipped. A cordon alone does not
+                      count.
                     nullable: true
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
@@ -929,7 +955,9 @@ spec:
                     description: A hash of the recipients, by which the agent detects and reports a change.
                     type: string
                   verified:
-                    description: The last 50 verified backups, newest first.
+                    description: |-
+                      The last 50 verified backups, newest first.
+                      The agent refreshes the list from the bucket after each backup, and once an hour.
                     items:
                       description: A verified backup.
                       properties:
@@ -1308,7 +1336,7 @@ spec:
                 - since
                 type: object
               notWiped:
-                description: Machines that were removed without a wipe and still hold the cluster's keys.
+                description: Machines that were removed without a wipe and still have the cluster's keys.
                 items:
                   description: A machine that was removed without a wipe.
                   properties:
@@ -1550,6 +1578,8 @@ spec:
                     description: |-
                       Set while work is held. To release the held work, set the annotation
                       `ichor.maesh.dev/resume` to this token, which requires the RBAC verb `override`.
+                      Each hold has a new token, so an earlier confirmation does not release a later hold. A hold after a
+                      mere outage also ends when no work is pending, or when an unreachable control plane responds without having rebooted.
                     nullable: true
                     type: string
                   raftIndex:

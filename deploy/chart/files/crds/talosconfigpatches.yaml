@@ -62,7 +62,10 @@ spec:
                 description: >-
                   Takes ownership of values that a machine already has. Editing such a value
                   replaces it, and dropping it from the patch removes it. Deleting or retargeting the
-                  patch leaves adopted values in place.
+                  patch leaves adopted values in place, and emits the Event `AdoptedValuesKept`.
+                  Dropping a value is a change like any other, which can need a trial or `spec.allow`.
+                  The install disk has no default, so a machine keeps the adopted selector of an
+                  `UnattendedInstallConfig`.
                 type: boolean
               allow:
                 description: >-
@@ -71,7 +74,8 @@ spec:
                   the value. The names `mtu`, `clusterDNS`, `sharedIdentity`, `firewall.apiServer`,
                   `firewall.apid`, `firewall.etcd`, `firewall.kubelet` and `firewall.trustd` each
                   skip one network check on the machines that this patch targets. The path of a
-                  setting accepts its loss in a move to the other form.
+                  setting permits a move to the other form to drop that setting. A kind or field that
+                  Ichor does not know is accepted only if it is listed.
                 items:
                   maxLength: 253
                   minLength: 1
@@ -96,7 +100,8 @@ spec:
                 description: >-
                   A strategic merge patch in YAML, as for `talosctl patch`. Admission rejects
                   JSON patches (RFC 6902), unknown fields and settings that would destroy the cluster;
-                  see docs/supported-settings.md. Set exactly one of `patch` and `patchFrom`.
+                  see docs/reference/talosconfigpatch.md. Set exactly one of `patch` and
+                  `patchFrom`.
                 maxLength: 262144
                 minLength: 1
                 type: string
@@ -332,7 +337,10 @@ spec:
                 - generation
                 type: object
               machines:
-                description: The state of the patch on each target machine.
+                description: >-
+                  The state of the patch on each target machine. With many patches, this list can
+                  lag by minutes, and the `ConfigApplied` condition of each TalosMachine is more
+                  current.
                 items:
                   description: The state of a patch on one machine.
                   properties:
