@@ -96,7 +96,7 @@ pub enum Command {
     Report(report::ReportArgs),
     /// List the flags that every command accepts
     ///
-    /// Put these flags after the plugin name, as in: kubectl ichor --context prod status.
+    /// Put these flags after `kubectl ichor`, because kubectl passes no earlier flag to a plugin.
     ///
     /// If `KUBECONFIG` lists several files, the first value wins. There is no in-cluster fallback. The kubeconfig's
     /// `proxy-url` (HTTP or SOCKS5) takes precedence over `HTTPS_PROXY`, and a static token or certificate over a
