@@ -195,7 +195,9 @@ impl<'a> Remove<'a> {
         let format = self.session.format(io);
         io.out_lines(render::answer(&plan, &format, io.is_wide()));
         let without = plan.clone().without(Rule::LocalData);
-        let may_ask = io.in_is_terminal && self.session.needs_consent();
+        // A new request with `--queue` waits for the data to move.
+        let awaits_data = self.args.queue && !machine.is_being_deleted();
+        let may_ask = io.in_is_terminal && self.session.needs_consent() && !awaits_data;
         let goes_on = without.verdict == Verdict::Proceed
             || (without.verdict == Verdict::Wait && self.args.queue);
         if !plan.lost.is_empty() && may_ask && goes_on {
@@ -215,9 +217,10 @@ impl<'a> Remove<'a> {
         let queue = self
             .session
             .suggest("kubectl ichor remove", &self.name, "--queue");
+        let again = self.session.suggest("kubectl ichor remove", &self.name, "");
         let removal = format!("{} ", ichor("remove", &self.name));
         let removes = |command: &String| {
-            *command == queue
+            [&queue, &again].contains(&command)
                 || (self.args.afterward == Afterward::Unapproved
                     && format!("{command} ").starts_with(&removal))
         };

@@ -160,6 +160,21 @@ fn yes_does_not_accept_data_loss() {
         "{ran:?}"
     );
     assert!(ran.err.contains("LOST: work/db"), "{ran:?}");
+
+    // A queued removal waits for the data to move, so the only question is the machine's name.
+    let server = keeps_data();
+    let ran = ichor_asked(&server, "remove cp-1 --queue", Some("cp-1"));
+    assert_eq!((ran.code, accepted(&server)), (0, json!(null)), "{ran:?}");
+    assert!(!server.writes().is_empty());
+
+    // The plan's command for accepting the loss still asks for it.
+    let server = keeps_data();
+    let plan = server.exits(4, "plan remove cp-1").out;
+    let (_, advice) = plan.split_once("at the prompt:").expect(&plan);
+    let command = advice.trim().lines().next().unwrap();
+    let command = command.strip_prefix("kubectl ichor ").unwrap();
+    let ran = ichor_asked(&server, command, Some("lose it\ncp-1"));
+    assert_eq!(accepted(&server), json!("work/db"), "{ran:?}");
 }
 
 #[test]

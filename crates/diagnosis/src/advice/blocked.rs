@@ -107,7 +107,8 @@ impl Advisor<'_> {
             Reason::UnknownMember => self.unknown_member(),
             Reason::LocalData => self.run(
                 "Repair the storage or add a Node to it, or replicate or back up the data. To remove the machine anyway, or if you have verified the other copies yourself, confirm the data loss at the prompt:",
-                resume,
+                // For a new removal, `--queue` would wait instead of asking.
+                if machine.is_being_deleted() { resume } else { ichor("remove", name) },
             ),
             Reason::DrainFailed => self.run(
                 "The agent keeps retrying the drain. To see how to unblock it:",
@@ -134,14 +135,14 @@ impl Advisor<'_> {
                 reachability::advice(machine, self.group, &self.here)
             }
             Reason::NodeUnreachable if machine.is_being_deleted() => Advice::note(format!(
-                "Restore access to the Talos API of {name}, or power the machine off. After five minutes off, it counts as dead and the removal continues."
+                "Restore access to the Talos API of {name}, or power the machine off. After five minutes off, the machine counts as dead, and you can finish the removal without a wipe."
             ))
             .or((!machine.is_past_return()).then(|| self.run("To cancel the removal:", cancel))),
             Reason::NodeUnreachable => Advice::note(format!(
                 "Power {name} on, or restore access to its Talos API. Ichor cannot reboot or shut down an unreachable machine."
             )),
             Reason::NoPartitions => self.run(
-                format!("Power {name} off, wait five minutes, then finish the removal without wiping the machine:"),
+                format!("Power {name} off, and allow the removal to finish without a wipe, which takes about five minutes:"),
                 annotate(machine, names::SKIP_RESET),
             ),
             Reason::Rejoined => self.run(
