@@ -1,6 +1,7 @@
 //! `kubectl ichor upgrade`: sets the target versions of a cluster.
 
 use clap::{ArgGroup, Args};
+use ichor_text::printable;
 use ichor_upgrade::running;
 
 use crate::actions::upgrade::{change, pins, submit};
@@ -68,6 +69,10 @@ pub async fn run(session: &Session, args: &UpgradeArgs, io: &mut Io<'_>) -> Resu
     let mut only_holds = base.is_some();
     for typed in &args.versions.machine {
         only_holds &= running::talos(&find(session, typed).await?).ok() >= args.versions.talos;
+    }
+    if let (Some(version), Some(_)) = (&args.versions.talos, &base) {
+        let machines = printable(&args.versions.machine.join(", ")).to_string();
+        io.note(&format!("This change pins {machines} to Talos {version}."));
     }
     let code = submit(write, ahead, Some(&preview), queue || only_holds, io).await?;
     if code != exit::DONE || session.is_dry() {

@@ -57,8 +57,13 @@ impl Screen {
     /// Prints the lines that the previous frame lacks. A wider column is not a change.
     fn append(&mut self, io: &mut Io<'_>, lines: &[String]) {
         let words = |line: &String| line.split_whitespace().join(" ");
-        let is_new = |line: &&String| !line.is_empty() && !self.shown.contains(&words(line));
-        io.out_lines(lines.iter().filter(is_new));
+        let mut is_announced = false;
+        for line in lines.iter().filter(|line| !line.is_empty()) {
+            let is_shown = is_announced || !self.shown.contains(&words(line));
+            // A line that ends with a colon makes no sense without the next one.
+            is_announced = is_shown && line.ends_with(':');
+            io.out_lines(is_shown.then_some(line));
+        }
         self.shown = lines.iter().map(words).collect();
     }
 }
@@ -107,6 +112,21 @@ mod tests {
         assert_eq!(
             String::from_utf8(out).unwrap(),
             "head\na 1\nb 1\nb 2\nb 1\n"
+        );
+    }
+
+    #[test]
+    fn on_a_pipe_new_advice_keeps_a_command_that_was_already_printed() {
+        let mut out = Vec::new();
+        let mut io = Io::new(&mut out, std::io::sink(), std::io::empty());
+        let mut screen = Screen::default();
+        for advice in ["To stop:", "To cancel:", "To cancel:"] {
+            screen.show(&mut io, &lines(&format!("{advice}\n  cancel a")), false);
+        }
+        drop(io);
+        assert_eq!(
+            String::from_utf8(out).unwrap(),
+            "To stop:\n  cancel a\nTo cancel:\n  cancel a\n"
         );
     }
 

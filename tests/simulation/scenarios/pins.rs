@@ -42,9 +42,8 @@ async fn undo(world: &World) -> String {
 #[test]
 fn a_pinned_worker_stays_through_releases_and_catches_up_without_its_pin() {
     on_cluster(Single, 2, V1_13, async |world| {
-        world
-            .types("kubectl ichor upgrade --talos v1.13.9 --machine worker-1")
-            .await;
+        let pin = "kubectl ichor upgrade --talos v1.13.9 --machine worker-1";
+        prints(world, pin, 0, &["pins worker-1 to Talos v1.13.9"]).await;
         let old_kubelet = kubelet(world, "worker-1");
         for version in ["v1.14.1", "v1.14.2"] {
             let plan = format!("kubectl ichor plan upgrade --talos {version}");

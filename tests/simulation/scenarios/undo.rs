@@ -301,6 +301,28 @@ fn overlapping_changes_are_listed_and_an_edited_patch_needs_git() {
 }
 
 #[test]
+fn the_undo_of_the_last_patch_names_its_wait_and_how_to_skip_it() {
+    on_workers(1, async |world| {
+        world.edit_cluster(json!({"configuration": {"settle": null}}));
+        let sysctl = json!({"machine": {"sysctls": {"user.a": "1"}}});
+        world.create_patch("tune", "worker", &sysctl);
+        world.settle().await;
+        let has_value = || world.machine("worker-1").config().contains("user.a");
+        assert!(has_value());
+        let undone = world.run_command("kubectl ichor undo tcp/tune --yes").await;
+        let text = undone.text();
+        let (_, advice) = text.split_once("changes in 15m").expect(&text);
+        clock::minutes(3).await;
+        assert!(has_value());
+        let start = first_command(advice).unwrap();
+        world.types(&format!("{start} --yes")).await;
+        world
+            .until(3, "the value is removed", || !has_value())
+            .await;
+    });
+}
+
+#[test]
 fn the_machines_can_return_without_the_spec() {
     on_workers(0, async |world| {
         let name = upgrade(world, "talos", "v1.14.2").await;

@@ -1,4 +1,4 @@
-//! Tells the user when an overridden patch reaches the machines, and what can delay it.
+//! Tells the user when an override of a patch, or the undo of a new one, reaches the machines, and what can delay it.
 
 use ichor_api::TalosCluster;
 use ichor_api::conditions::READY;
@@ -34,8 +34,10 @@ struct First {
 impl Run<'_> {
     pub(super) async fn add_timing(&self, finished: &mut Finished) {
         let gated = self.gated;
+        let is_urgent =
+            gated.overridden || (gated.is_undo && gated.action() == Action::DeletePatch);
         let (Action::UpdatePatch | Action::DeletePatch, Some(cluster), true) =
-            (gated.action(), self.gathered.cluster(), gated.overridden)
+            (gated.action(), self.gathered.cluster(), is_urgent)
         else {
             return;
         };
@@ -78,7 +80,7 @@ impl Run<'_> {
             format!("The first machine changes now, unless {unless}.")
         } else {
             let skip = match gated.action() {
-                Action::DeletePatch if !gated.session.is_dry() => format!(
+                Action::DeletePatch if !gated.session.is_dry() || !gated.overridden => format!(
                     ":\n  {}{}",
                     ichor("start", format!("tcp/{}", gated.name)),
                     gated.session.here()
