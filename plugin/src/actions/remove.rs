@@ -195,11 +195,11 @@ impl<'a> Remove<'a> {
         let format = self.session.format(io);
         io.out_lines(render::answer(&plan, &format, io.is_wide()));
         let without = plan.clone().without(Rule::LocalData);
-        // A new request with `--queue` waits for the data to move.
-        let awaits_data = self.args.queue && !machine.is_being_deleted();
-        let may_ask = io.in_is_terminal && self.session.needs_consent() && !awaits_data;
-        let goes_on = without.verdict == Verdict::Proceed
-            || (without.verdict == Verdict::Wait && self.args.queue);
+        // With `--queue`, the removal waits for the data to move instead.
+        let may_ask = io.in_is_terminal && self.session.needs_consent() && !self.args.queue;
+        let also_waits = without.verdict == Verdict::Wait;
+        let goes_on =
+            without.verdict == Verdict::Proceed || (also_waits && machine.is_being_deleted());
         if !plan.lost.is_empty() && may_ask && goes_on {
             let claims = plan.lost.join(", ");
             let subject = if plan.keeps_data {
@@ -211,7 +211,7 @@ impl<'a> Remove<'a> {
             let warning = format!("{subject} will be LOST: {}.", printable(&claims));
             self.confirm(io, &warning, "lose it")?;
             self.accepted.append(&mut plan.lost);
-            plan = without;
+            return Ok(());
         }
         let reasons = plan.reasons();
         let queue = self
@@ -247,7 +247,7 @@ impl<'a> Remove<'a> {
                 } else {
                     "data"
                 },
-                self.repeat(&plan.lost, "")
+                self.repeat(&plan.lost, if also_waits { "--queue" } else { "" })
             ),
             Verdict::Wait => format!(
                 "the {noun} of {name} is blocked; no changes were made.\n{next}To queue the {noun}, so that it continues automatically once it is safe:\n  {}",

@@ -166,6 +166,12 @@ fn yes_does_not_accept_data_loss() {
     let ran = ichor_asked(&server, "remove cp-1 --queue", Some("cp-1"));
     assert_eq!((ran.code, accepted(&server)), (0, json!(null)), "{ran:?}");
     assert!(!server.writes().is_empty());
+    let again = ichor_asked(&server, "remove cp-1 --queue", Some("cp-1"));
+    assert_eq!(
+        (again.code, accepted(&server)),
+        (0, json!(null)),
+        "{again:?}"
+    );
 
     // The plan's command for accepting the loss still asks for it.
     let server = keeps_data();

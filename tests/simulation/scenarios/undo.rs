@@ -309,6 +309,12 @@ fn the_undo_of_the_last_patch_names_its_wait_and_how_to_skip_it() {
         world.settle().await;
         let has_value = || world.machine("worker-1").config().contains("user.a");
         assert!(has_value());
+        for dry_run in ["client", "server"] {
+            let line = format!("kubectl ichor undo tcp/tune --yes --dry-run={dry_run}");
+            let preview = world.run_command(&line).await;
+            assert_eq!(preview.code, 0, "{preview:?}");
+            assert!(!preview.text().contains("ichor start"), "{preview:?}");
+        }
         let undone = world.run_command("kubectl ichor undo tcp/tune --yes").await;
         let text = undone.text();
         let (_, advice) = text.split_once("changes in 15m").expect(&text);
@@ -319,6 +325,18 @@ fn the_undo_of_the_last_patch_names_its_wait_and_how_to_skip_it() {
         world
             .until(3, "the value is removed", || !has_value())
             .await;
+    });
+}
+
+#[test]
+fn the_undo_of_a_patch_that_reached_no_machine_announces_no_change() {
+    on_workers(1, async |world| {
+        world.edit_cluster(json!({"configuration": {"settle": null}}));
+        let sysctl = json!({"machine": {"sysctls": {"user.a": "1"}}});
+        world.create_patch("tune", "worker", &sysctl);
+        clock::minutes(1).await;
+        let undo = "kubectl ichor undo tcp/tune --yes";
+        prints(world, undo, 0, &["No machine is waiting"]).await;
     });
 }
 

@@ -107,8 +107,7 @@ impl Advisor<'_> {
             Reason::UnknownMember => self.unknown_member(),
             Reason::LocalData => self.run(
                 "Repair the storage or add a Node to it, or replicate or back up the data. To remove the machine anyway, or if you have verified the other copies yourself, confirm the data loss at the prompt:",
-                // For a new removal, `--queue` would wait instead of asking.
-                if machine.is_being_deleted() { resume } else { ichor("remove", name) },
+                ichor("remove", name),
             ),
             Reason::DrainFailed => self.run(
                 "The agent keeps retrying the drain. To see how to unblock it:",

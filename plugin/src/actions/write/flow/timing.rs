@@ -34,8 +34,10 @@ struct First {
 impl Run<'_> {
     pub(super) async fn add_timing(&self, finished: &mut Finished) {
         let gated = self.gated;
-        let is_urgent =
-            gated.overridden || (gated.is_undo && gated.action() == Action::DeletePatch);
+        // After a dry run the patch still exists, so the advised `start` would roll it out.
+        let is_deleted_by_undo =
+            gated.is_undo && gated.action() == Action::DeletePatch && !gated.session.is_dry();
+        let is_urgent = gated.overridden || is_deleted_by_undo;
         let (Action::UpdatePatch | Action::DeletePatch, Some(cluster), true) =
             (gated.action(), self.gathered.cluster(), is_urgent)
         else {
@@ -63,7 +65,7 @@ impl Run<'_> {
             unchecked: vec![format!("what may delay the change: {error}")],
             ..First::default()
         });
-        if first.is_finished && self.wanted.is_live {
+        if first.is_finished && (self.wanted.is_live || !gated.overridden) {
             return finished.note("No machine is waiting for the change.");
         }
         let waits = first.waits.iter().map(Wait::to_string).chain(first.other);
@@ -80,7 +82,7 @@ impl Run<'_> {
             format!("The first machine changes now, unless {unless}.")
         } else {
             let skip = match gated.action() {
-                Action::DeletePatch if !gated.session.is_dry() || !gated.overridden => format!(
+                Action::DeletePatch if !gated.session.is_dry() => format!(
                     ":\n  {}{}",
                     ichor("start", format!("tcp/{}", gated.name)),
                     gated.session.here()
