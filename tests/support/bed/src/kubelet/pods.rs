@@ -173,6 +173,8 @@ fn is_as_it_should_be(pod: &Pod, node: &NodeIdentity) -> bool {
 /// The status of a pod whose containers run.
 fn running(pod: &Pod, node: &NodeIdentity) -> serde_json::Value {
     let mut patch = status(pod, wants_ready(pod, node), crashes(pod, node).into());
+    // `pod` comes from a cache, and may have finished since.
+    patch["metadata"] = json!({"resourceVersion": pod.resource_version()});
     let containers = patch["status"]["containerStatuses"].as_array_mut();
     for container in containers.into_iter().flatten() {
         container["containerID"] = json!(container_id(node));
